@@ -15,7 +15,9 @@ from sklearn.linear_model import LogisticRegression
 from typer.testing import CliRunner
 
 import lepton
+from node.app.folder.settings import Folder
 from node.cli.main import lepton as application
+from node.edge.storage.files import PRIVATE_MODE, write_atomically
 from tests.tools.trial_rows import HEADER, trial_rows, write_trial
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -87,6 +89,9 @@ def net(tmp_path_factory, tools):
     site = tools.Site(tmp_path_factory.mktemp("stats"), (*ROWS, ANALYST))
     try:
         site.found("statistics")
+        for org in ROWS:
+            # A random key would hold out another number of rows in each run.
+            write_atomically(Folder(site.folder(org)).split_key, org.encode().ljust(32), mode=PRIVATE_MODE)
         asyncio.run(site.start())
         network = Network(site)
         network.start_study({org: write_trial(site.root / f"{org}.csv", rows) for org, rows in ROWS.items()})
