@@ -10,6 +10,7 @@ A running task is measured up to 20 times a second, so this module avoids `pathl
 import os
 import re
 import sys
+import time
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
@@ -34,6 +35,7 @@ _SHARED_MAPPING: Final = re.compile(
 _SHARED_NAME: Final = re.compile(rf" (?:{_SHARED}|/dev/shm/)")
 _SIZE: Final = re.compile(r"\n(VmRSS|RssAnon|VmSwap|VmPTE|Pss_Anon|SwapPss):\s+(\d+) kB")
 _READ_BYTES: Final = 1 << 14
+_STOP_S_MAX: Final = 0.05
 
 
 def process_tree(pid: int) -> list[psutil.Process]:
@@ -42,6 +44,20 @@ def process_tree(pid: int) -> list[psutil.Process]:
         root = psutil.Process(pid)
         return [root, *root.children(recursive=True)]
     return []
+
+
+def kill_tree(pid: int) -> None:
+    """Kill a process and its descendants. It is stopped first, so that it starts no more."""
+    with suppress(psutil.Error):
+        root = psutil.Process(pid)
+        root.suspend()
+        deadline_s = time.monotonic() + _STOP_S_MAX
+        # A fork that is under way still completes.
+        while root.status() not in (psutil.STATUS_STOPPED, psutil.STATUS_ZOMBIE) and time.monotonic() < deadline_s:
+            time.sleep(0.001)
+    for process in process_tree(pid):
+        with suppress(psutil.Error):
+            process.kill()
 
 
 def memory_used(tree: Collection[psutil.Process], *, inputs: Collection[FileId] = (), exact_above: int = 0) -> int:

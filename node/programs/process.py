@@ -12,7 +12,7 @@ from typing import Any, Final, Self
 
 from node.base.buffers.views import Buffer
 from node.programs.framing import BODY_BYTES_MAX, HEAD, frame_head, read_head
-from node.programs.memory import FileId, memory_used, process_tree
+from node.programs.memory import FileId, kill_tree, memory_used, process_tree
 from node.programs.output import LineDecoder, Output
 from node.programs.pipes import Pipe
 
@@ -218,13 +218,14 @@ class ChildProcess:
             await self.kill()
 
     def end(self) -> None:
-        """Kill the process and, once it has its own process group, its children, such as data loader workers."""
+        """Kill the process and its children, such as data loader workers."""
         pid = self._running.pid
         with contextlib.suppress(ProcessLookupError):
             if self.lives and os.getpgid(pid) == pid:
                 os.killpg(pid, signal.SIGKILL)
             elif self.lives:
-                self._running.kill()
+                # A sandbox that is still starting would not die with its parent.
+                kill_tree(pid)
 
     async def kill(self) -> None:
         """Kill the process and clean up its pipes and tasks, even if cancelled."""
@@ -240,9 +241,9 @@ class ChildProcess:
         if self._watching is not None:
             self._watching.cancel()
             await asyncio.wait([self._watching])
-        await self._running.wait()
         self._stdin.close()
         self._stdout.close()
+        await self._running.wait()
         # stderr closes once it is drained, unless a descendant in another process group holds it open.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(END_S):

@@ -20,3 +20,16 @@ async def test_take_output_includes_what_the_event_loop_has_not_read_yet():
     finally:
         os.close(reader)
         await process.kill()
+
+
+async def test_kill_ends_the_children_of_a_process_without_its_own_group():
+    reader, writer = os.pipe()
+    source = f"import os, signal; os.fork() and os.write({writer}, b'.'); signal.pause()"
+    process = await ChildProcess.start("child", [sys.executable, "-c", source], dict(os.environ), [writer])
+    os.close(writer)
+    with os.fdopen(reader, "rb") as pipe:
+        pipe.read(1)
+
+        await process.kill()
+
+        assert pipe.read() == b""
