@@ -72,7 +72,7 @@ def test_predictions_of_a_skewed_label_have_its_mean(tmp_path):
 @pytest.mark.parametrize("columns", [1, 512])
 def test_the_settings_are_valid_for_any_size(label, rows, columns):
     inputs = [Input(f"x{index}", "numeric") for index in range(columns)]
-    settings = choose_settings(Problem(label, inputs, rows, is_survival=False, is_private=False))
+    settings = choose_settings(Problem(label, inputs, rows, is_survival=False, epsilon=None))
     fields = {"label": "y", "seed": 0, "columns": [{"kind": "numeric", "name": each.name} for each in inputs]}
     recipe = JobSpec.parse(json.dumps(tomllib.loads(settings.sections)["recipe"] | fields).encode()).recipe
     assert recipe.bins * columns <= 1_024
