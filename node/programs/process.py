@@ -245,9 +245,9 @@ class ChildProcess:
         self._stdout.close()
         await self._running.wait()
         # stderr closes once it is drained, unless a descendant in another process group holds it open.
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(END_S):
-                await self._stderr
+        await asyncio.wait([self._stderr], timeout=END_S)
+        self._stderr.cancel()
+        await asyncio.wait([self._stderr])
 
 
 async def _let_output_arrive() -> None:

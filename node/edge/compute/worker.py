@@ -9,6 +9,7 @@ import shutil
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -106,10 +107,13 @@ class Worker:
         worker = cls(process, work, scratch)
         header = {"function": work.function, "memory_bytes": work.needs.memory_bytes, "data": data, "files": files}
         config = json.dumps(dict(work.config)).encode()
-        loaded = await worker._request(header, [work.program.source.encode(), config], START_S)
-        if loaded.failure is not None:
-            await worker.close()
-            raise WorkError(loaded.failure)
+        async with AsyncExitStack() as on_error:
+            # Also on a cancellation after the response, because nothing else has the worker yet.
+            on_error.push_async_callback(worker.close)
+            loaded = await worker._request(header, [work.program.source.encode(), config], START_S)
+            if loaded.failure is not None:
+                raise WorkError(loaded.failure)
+            on_error.pop_all()
         return worker
 
     @property
