@@ -6,7 +6,7 @@ import os
 import weakref
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from node.base.buffers.pages import take_pages
@@ -29,11 +29,14 @@ class FileImage:
         self._draft = draft_of(path)
         self._descriptor = OS_FILES.create(self._draft, mode)
         # Queued writes refer to this object, so the descriptor outlives them.
-        weakref.finalize(self, _remove, self._descriptor, self._draft)
-        os.fchmod(self._descriptor, mode)
-        _reserve(self._descriptor, size)
+        self._remove = weakref.finalize(self, _remove, self._descriptor, self._draft)
         self._is_mapped = stays_on_disk(size)
-        self.content = memoryview(mmap.mmap(self._descriptor, size)) if self._is_mapped else take_pages(size)
+        with ExitStack() as on_error:
+            on_error.callback(self._remove)
+            os.fchmod(self._descriptor, mode)
+            _reserve(self._descriptor, size)
+            self.content = memoryview(mmap.mmap(self._descriptor, size)) if self._is_mapped else take_pages(size)
+            on_error.pop_all()
         self._lacking = {start: min(BLOCK_BYTES, size - start) for start in _extents(0, size)}
         self._disk = ThreadPoolExecutor(1, "model")
         self._error: tuple[object, ...] | None = None
@@ -57,6 +60,11 @@ class FileImage:
         future = self._disk.submit(self._rename, on_written)
         self._disk.shutdown(wait=False)
         return future
+
+    def discard(self) -> None:
+        """Delete the draft now. After an error, a traceback can keep this object until the next garbage collection."""
+        self._disk.shutdown(cancel_futures=True)
+        self._remove()
 
     def _queue(self, extent: int) -> None:
         del self._lacking[extent]

@@ -28,8 +28,14 @@ class _Attempt:
     drafts: FileDrafts
 
     def add(self, chunk: Chunk) -> None:
-        if self.total.add(chunk):
-            self.advance.add(chunk)
+        with self.drafts.discarded_on_error():
+            if self.total.add(chunk):
+                self.advance.add(chunk)
+
+    def finish(self) -> State:
+        with self.drafts.discarded_on_error():
+            self.total.require_complete()
+            return self.advance.finish()
 
 
 class Assembly:
@@ -85,8 +91,7 @@ class Assembly:
         for chunk in chunks:
             attempt.add(chunk)
             progress.add(chunk.size)
-        attempt.total.require_complete()
-        state = attempt.advance.finish()
+        state = attempt.finish()
         assert len(state.body) <= self.algorithm.state_bytes_max, "the other members could not download this state"
         assert state.preprocessing == self._base.preprocessing, "`advance` must keep the state's preprocessing"
         return state, attempt.drafts
@@ -103,7 +108,9 @@ class Assembly:
         unmasker = None if seeds is None else Unmasker(seeds, sum(map(algorithm.weight, seeds)))
         total = Total(algorithm.layout(self._base), [], list(map(algorithm.weight, record.candidates)), unmasker)
         drafts = FileDrafts(self._store, algorithm.job.id, record.training_round, cached=algorithm.uses_previous_state)
-        return _Attempt(total, algorithm.begin_advance(self._base, record, total, self._previous, drafts), drafts)
+        with drafts.discarded_on_error():
+            advance = algorithm.begin_advance(self._base, record, total, self._previous, drafts)
+        return _Attempt(total, advance, drafts)
 
 
 def _inputs_of(record: TrainingRound) -> object:

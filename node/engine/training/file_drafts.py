@@ -1,7 +1,9 @@
 """Writes a large model while it is computed, and syncs it while the next round trains."""
 
 import asyncio
+from collections.abc import Iterator
 from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -60,6 +62,14 @@ class FileDrafts(Drafts):
         self._optimizer = _image(self._store.optimizer_path(*self._round), size, PRIVATE_MODE, cached=True)
         return self._optimizer
 
+    @contextmanager
+    def discarded_on_error(self) -> Iterator[None]:
+        """An error in this context deletes the files, so that the next attempt has their space."""
+        with ExitStack() as on_error:
+            on_error.callback(self._discard)
+            yield
+            on_error.pop_all()
+
     def publish(self, progress: ByteProgress) -> PendingWrite:
         """Sync the optimizer's state, and then begin to sync the model that names it."""
         assert self._model is not None
@@ -67,6 +77,11 @@ class FileDrafts(Drafts):
             _, synced = self._store.publish(self._optimizer, progress)
             synced.result()
         return PendingWrite(*self._store.publish(self._model, progress))
+
+    def _discard(self) -> None:
+        for image in (self._model, self._optimizer):
+            if image is not None:
+                image.discard()
 
 
 def is_written_behind(model_bytes: int) -> bool:

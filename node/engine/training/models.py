@@ -245,9 +245,10 @@ class Models:
         if not drafts.has_files:
             return self.write(job, number, state)
         assert not job.exact, "the states of an exact job must be encrypted"
-        if state.scores is not None:
-            self._services.store.write_scores(job.id, number, state.scores)
-        pending = drafts.publish(step.watch.progress)
+        with drafts.discarded_on_error():
+            if state.scores is not None:
+                self._services.store.write_scores(job.id, number, state.scores)
+            pending = drafts.publish(step.watch.progress)
         return Model(pending.digest, replace(state, optimizer=None), _role(job, number), pending)
 
 

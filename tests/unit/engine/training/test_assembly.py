@@ -113,20 +113,23 @@ async def test_chunks_are_applied_before_the_last_sum_arrives(tmp_path, monkeypa
     assert applied == [16] * 8
 
 
-async def test_an_error_halfway_restarts_the_assembly_and_leaves_no_draft(tmp_path, monkeypatch):
-    expected = await train(tmp_path / "small", "pooled-16-bit-adam")
-    add, calls = ModelAdvance.add, []
+@pytest.mark.parametrize("name", ["plain", "pooled-16-bit-adam"])
+async def test_an_error_halfway_restarts_the_assembly_and_leaves_no_draft(tmp_path, monkeypatch, name):
+    expected = await train(tmp_path / "small", name)
+    add, calls, kept = ModelAdvance.add, [], []
 
     def failing(advance, chunk):
         add(advance, chunk)
         calls.append(chunk.start)
         if len(calls) == 3:
+            kept.append(advance)  # As the error's traceback does until the next garbage collection.
             raise OSError(errno.EIO, "I/O error")
 
     monkeypatch.setattr(ModelAdvance, "add", failing)
     with as_large_model():
-        assert await train(tmp_path / "large", "pooled-16-bit-adam") == expected
+        assert await train(tmp_path / "large", name) == expected
 
+    assert kept
     assert not list(tmp_path.rglob(".round-*"))
 
 
