@@ -34,16 +34,19 @@ _SHARED_MAPPING: Final = re.compile(
 )
 _SHARED_NAME: Final = re.compile(rf" (?:{_SHARED}|/dev/shm/)")
 _SIZE: Final = re.compile(r"\n(VmRSS|RssAnon|VmSwap|VmPTE|Pss_Anon|SwapPss):\s+(\d+) kB")
+_OWN_CHILDREN: Final = "/proc/thread-self/children"
+"""Exists only on Linux, with `CONFIG_PROC_CHILDREN`."""
 _READ_BYTES: Final = 1 << 14
 _STOP_S_MAX: Final = 0.05
 
 
 def process_tree(pid: int) -> list[psutil.Process]:
     """A process and its descendants; empty if it has ended."""
-    with suppress(psutil.NoSuchProcess):
-        root = psutil.Process(pid)
-        return [root, *root.children(recursive=True)]
-    return []
+    tree: list[psutil.Process] = []
+    for member in _tree_pids(pid):
+        with suppress(psutil.NoSuchProcess):
+            tree.append(psutil.Process(member))
+    return tree
 
 
 def kill_tree(pid: int) -> None:
@@ -74,6 +77,21 @@ def memory_used(tree: Collection[psutil.Process], *, inputs: Collection[FileId] 
         return bound
     # A process that ends meanwhile has freed its memory, so its status is read again.
     return shared + sum(_private_bytes(_sizes(f"{one}/status"), _sizes(f"{one}/smaps_rollup")) for one in statuses)
+
+
+def _tree_pids(root: int) -> list[int]:
+    """psutil reads the status of every process on the machine, so the kernel's lists of children are preferred."""
+    pids = [root]
+    if not os.path.exists(_OWN_CHILDREN):
+        with suppress(psutil.NoSuchProcess):
+            pids += [child.pid for child in psutil.Process(root).children(recursive=True)]
+        return pids
+    for pid in pids:
+        # Each thread has its own list.
+        for thread in _entries(f"/proc/{pid}/task"):
+            pids += map(int, _text(f"{thread}/children").split())
+    # A process whose parent exits meanwhile can be listed twice.
+    return list(dict.fromkeys(pids))
 
 
 def _unique_bytes(tree: Iterable[psutil.Process]) -> int:
