@@ -15,6 +15,7 @@ import hivemind
 import numpy as np
 import torch
 from hivemind.averaging.control import AveragingStage
+from hivemind.compression import Float16Compression, NoCompression
 
 KNOWN_PEERS_ONLY = {
     "use_ipfs": False,
@@ -35,7 +36,7 @@ class Peer:
 
     def __init__(self, index: int, values: int, changes: np.ndarray, host: str, bits: int, opened: ExitStack) -> None:
         self._host = host
-        self._compression = hivemind.Float16Compression() if bits == 16 else hivemind.NoCompression()
+        self._compression = Float16Compression() if bits == 16 else NoCompression()
         self._index = index
         self._values = values
         self._changes = changes
