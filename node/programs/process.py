@@ -20,6 +20,8 @@ STDERR_BYTES_MAX: Final = 4096
 """How much of the end of stderr is kept to explain an exit."""
 DRAIN_BYTES: Final = 256 * 1024
 BODY_PIECE_BYTES: Final = 1 << 20
+JOINED_BYTES_MAX: Final = 1 << 16
+"""A frame up to this size is sent in one piece, so that the child wakes only once."""
 READ_BYTES_PER_S: Final = 10 << 20
 """The rate limit for draining a process's output."""
 OUTPUT_CHUNK_BYTES: Final = 16 * 1024
@@ -162,7 +164,10 @@ class ChildProcess:
 
     async def send(self, header: Mapping[str, Any], parts: Sequence[Buffer]) -> None:
         """Send a frame. Raises one of `GONE`."""
-        await self._stdin.transfer(frame_head(header, parts), *parts)
+        buffers = [frame_head(header, parts), *parts]
+        if sum(map(len, buffers)) <= JOINED_BYTES_MAX:
+            buffers = [b"".join(buffers)]
+        await self._stdin.transfer(*buffers)
 
     async def read_header(self, body_bytes_max: int = BODY_BYTES_MAX) -> tuple[bytes, int]:
         """Read the next frame's header and body length. Raises `FrameError` or one of `GONE`."""

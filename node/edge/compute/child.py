@@ -62,9 +62,14 @@ class Child:
         finally:
             signal.setitimer(signal.ITIMER_REAL, 0)
             # Also after a failure: the next item must not find this one's files.
-            with suppress(FileNotFoundError):
-                shutil.rmtree(self._out)
-            self._out.mkdir(mode=0o700)
+            self._clear_out()
+
+    def _clear_out(self) -> None:
+        with suppress(FileNotFoundError):
+            if not os.listdir(self._out):
+                return
+            shutil.rmtree(self._out)
+        self._out.mkdir(mode=0o700)
 
     def _value(self, function: str, item: Any, has_extended_values: bool) -> bytes:
         try:

@@ -71,15 +71,17 @@ class ItemJournal:
                     journal.write(b"\n" + b"\n".join(lines))
 
     def _outcome(self, result: ItemResult, files: Path) -> Outcome:
-        target = self._task_store.run_file(self._range_id, result.index, "")
+        digests = {}
         if result.files:
+            target = self._task_store.run_file(self._range_id, result.index, "")
             shutil.rmtree(target, ignore_errors=True)
             files.rename(target)
+            digests = {name: _digest(target / name) for name in result.files}
         has_failed = result.failure is not None
         self._logged[has_failed] += len(result.log)
         if result.log and self._logged[has_failed] > LOGS_CHARACTERS_MAX:
             result = replace(result, log=LOG_DROPPED)
-        return outcome(result, {name: _digest(target / name) for name in result.files})
+        return outcome(result, digests)
 
 
 def read_journal(task_store: TaskStore, range_id: RangeId) -> dict[int, Outcome]:
