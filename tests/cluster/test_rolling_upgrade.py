@@ -12,8 +12,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import numpy as np
 import psutil
 import pytest
+from safetensors.numpy import load_file
 
 import node
 from node.analytics.spec.query import version_for
@@ -49,13 +51,23 @@ from node.local.processes import ProcessCluster
 vars(keys).update({cheap_keys.CHEAP})
 ProcessCluster(pathlib.Path(sys.argv[1]), sys.argv[2:]).found("rolling")
 """
+LARGE_VALUES = 5_000_000
+"""Enough for recycled pages, assembly on arrival and a draft with 16 bits."""
+LARGE_SCRIPT = f"""
+import pathlib, torch, lepton
+
+shift = float(pathlib.Path(lepton.data_path()).read_text())
+model = torch.nn.ParameterList([torch.linspace(-1, 1, {LARGE_VALUES})])
+for _ in lepton.rounds(model, examples=100):
+    model[0].data.mul_(1 - shift).add_(shift)
+"""
 
 
 @pytest.fixture
 def network(release: Release, tmp_path_factory, tools):
     if (reason := release.why_unavailable()) is not None:
         pytest.skip(reason)
-    old_code = release.extract(tmp_path_factory.mktemp("release"), "node")
+    old_code = release.extract(tmp_path_factory.mktemp("release"), "node", "lepton")
     site = tools.Site(tmp_path_factory.mktemp("net"), ORGS)
     try:
         with LAUNCHER.serving(old_code):
@@ -175,7 +187,9 @@ class MixedNetwork:
 
     async def finish(self, id_: str, *orgs: str) -> None:
         """Wait for the job's end. Every participant must have contributed to every round, and hold the same model."""
-        await self.site.until(lambda _: not self.job(id_).active, "the job to end", WAIT_S)
+        # The proposer may not have stored the last approval yet.
+        unfinished = (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING)
+        await self.site.until(lambda _: self.job(id_).state not in unfinished, "the job to end", WAIT_S)
         state = self.job(id_)
         assert (state.state, state.left_out) == (JobState.DONE, ()), state.reason
         for number in range(1, state.training_round + 1):
@@ -433,3 +447,32 @@ async def test_members_upgrade_from_protocol_3(network):
     assert (before.chained, after.chained) == (False, True)
     assert after.terms.recipe == before.terms.recipe
     assert (after.model, after.sums) == (before.model, before.training_round)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", [PREVIOUS], ids=[PREVIOUS.version])
+async def test_both_releases_compute_the_same_large_model(network):
+    shifts = dict(zip(ORGS, (0.01, 0.02, 0.03, 0.06), strict=True))
+    script, draft = network.site.root / "script" / "train.py", network.site.root / "large.toml"
+    script.parent.mkdir()
+    script.write_text(LARGE_SCRIPT)
+    await network.start()
+    for org in ORGS[:2]:
+        await network.install(org)
+    for org, shift in shifts.items():
+        network.rows(org).write_text(str(shift))
+
+    await network.lepton(PROPOSER, "job", "new", "--script", script, "--data", network.rows(PROPOSER), "--out", draft)
+    id_ = await network.propose("propose", draft, "--rounds", 3, "--minimum", 4, "--deadline-ms", DEADLINE_MS)
+    await asyncio.gather(*(network.lepton(org, "program", "allow", id_) for org in ORGS))
+    await network.approve(id_, *ORGS)
+    await network.finish(id_, *ORGS)
+
+    aggregation = network.job(id_).aggregation
+    assert (aggregation.secure, aggregation.bits) == (True, 16)
+    async with network.site.client(LAGGARD) as client:
+        model = load_file((await client.job(bytes.fromhex(id_)))["model_path"])
+    expected = np.linspace(-1, 1, LARGE_VALUES)
+    for _ in range(3):
+        expected = np.mean([expected * (1 - shift) + shift for shift in shifts.values()], axis=0)
+    np.testing.assert_allclose(model["0"], expected, atol=2e-3)  # Any missing update would change values by 0.01.

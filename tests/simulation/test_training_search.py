@@ -3,10 +3,12 @@
 import pytest
 
 from node.ledger.contracts.training import Aggregation, Phase, Rule, exact_options
+from tests.tools.large_models import as_large_model
 from tests.tools.training_search.bugs import BUGS
 from tests.tools.training_search.oracles import Violation
 from tests.tools.training_search.run import run
 from tests.tools.training_search.scenario import MAX_UPDATE_BILLIONTHS, STAGES, Fault, Scenario, draw
+from tests.tools.variants import sample
 
 SECURE = Aggregation(secure=True, max_update_billionths=MAX_UPDATE_BILLIONTHS)
 ROBUST = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24)
@@ -15,6 +17,13 @@ ROBUST = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24)
 @pytest.mark.parametrize("seed", [1, 2, 3, 4, 7, 8])
 def test_jobs_survive_random_faults(seed, tmp_path):
     run(draw(seed), tmp_path)
+
+
+@pytest.mark.parametrize("on_disk", [False, True], ids=["recycled", "spooled"])
+@pytest.mark.parametrize("seed", sample(range(1, 61), 1, 2))
+def test_large_models_survive_random_faults(seed, on_disk, tmp_path):
+    with as_large_model(on_disk=on_disk):
+        run(draw(seed), tmp_path)
 
 
 @pytest.mark.parametrize(("kind", "aggregation"), [("secure", SECURE), ("robust", ROBUST)])
