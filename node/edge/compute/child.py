@@ -17,7 +17,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from node.base.work import FILES_BYTES_MAX, FILES_MAX, ITEM_FILES, OUTPUT_CHARACTERS_MAX, VALUE_BYTES_MAX, VALUES_FILE
+from node.base.work import (
+    FILES_BYTES_MAX,
+    FILES_MAX,
+    ITEM_FILES,
+    OUTPUT_CHARACTERS_MAX,
+    VALUE_BYTES_MAX,
+    VALUES_FILE,
+    plain_file_name,
+)
 from node.edge.compute.values import from_json, to_extended_json, to_input_json, to_json
 from node.programs.seeding import Seeding
 from node.programs.serving import connect, limit_memory
@@ -40,7 +48,8 @@ class Child:
         """Raises `ProgramFailure`."""
         limit_memory(header["memory_bytes"])
         self._data: str | None = header["data"]
-        self._out = Path(tempfile.mkdtemp(prefix="out-"))
+        self._outs = Path(tempfile.mkdtemp(prefix="out-"))
+        self._runs = 0
         self._config = config
         self._inputs: dict[str, str] = header["files"]
         self._seeding = Seeding()
@@ -56,24 +65,20 @@ class Child:
         """The function's value as JSON, and the files that it wrote. Raises `ProgramFailure`."""
         self._seeding.seed(request["seed"])
         timeout_s = request["timeout_s"]
+        # A folder of its own, because a thread or process of an earlier item may still write to that item's.
+        self._runs += 1
+        out = self._outs / str(self._runs)
+        out.mkdir(mode=0o700, parents=True)
         signal.setitimer(signal.ITIMER_REAL, timeout_s - min(STACK_AHEAD_S, timeout_s / 4))
         try:
-            return self._value(request["function"], item, request["has_extended_values"]), self._files()
+            return self._value(request["function"], item, out, request["has_extended_values"]), _read_files(out)
         finally:
             signal.setitimer(signal.ITIMER_REAL, 0)
-            # Also after a failure: the next item must not find this one's files.
-            self._clear_out()
+            _delete(out)
 
-    def _clear_out(self) -> None:
-        with suppress(FileNotFoundError):
-            if not os.listdir(self._out):
-                return
-            shutil.rmtree(self._out)
-        self._out.mkdir(mode=0o700)
-
-    def _value(self, function: str, item: Any, has_extended_values: bool) -> bytes:
+    def _value(self, function: str, item: Any, out: Path, has_extended_values: bool) -> bytes:
         try:
-            value = self._call(function, item, has_extended_values)
+            value = self._call(function, item, out, has_extended_values)
         except ProgramFailure:
             raise
         except (Exception, SystemExit) as error:
@@ -91,9 +96,9 @@ class Child:
             raise ProgramFailure(f"run returned {len(text)} bytes of JSON; the limit is {VALUE_BYTES_MAX}: use files")
         return text
 
-    def _call(self, function: str, item: Any, has_extended_values: bool) -> Any:
+    def _call(self, function: str, item: Any, out: Path, has_extended_values: bool) -> Any:
         # A copy for each item, because programs may change it.
-        config = {**json.loads(self._config), "files": dict(self._inputs), "out": str(self._out)}
+        config = {**json.loads(self._config), "files": dict(self._inputs), "out": str(out)}
         if function == "combine" and self._data is not None:
             data = Path(self._data)
             values = (data / VALUES_FILE if data.is_dir() else data).read_bytes()
@@ -118,18 +123,32 @@ class Child:
             raise ProgramFailure(f"The program has no function {name}({arguments}).")
         return function  # type: ignore[no-any-return]
 
-    def _files(self) -> dict[str, bytes]:
-        """The files in `out`. Raises `ProgramFailure`."""
-        paths = sorted(self._out.glob("*"))
-        if any(not path.is_file() for path in paths):
-            raise ProgramFailure("The program created a folder in `out`: only files can be results.")
-        size = sum(path.stat().st_size for path in paths)
-        if len(paths) > FILES_MAX or size > FILES_BYTES_MAX:
-            raise ProgramFailure(
-                f"The program wrote too much to `out` (files {len(paths)}, bytes {size}); "
-                f"the limits are {FILES_MAX} files and {FILES_BYTES_MAX} bytes."
-            )
-        return {path.name: path.read_bytes() for path in paths}
+
+def _read_files(out: Path) -> dict[str, bytes]:
+    """The files that an item has written. Raises `ProgramFailure`."""
+    paths = sorted(out.glob("*"))
+    if any(not path.is_file() for path in paths):
+        raise ProgramFailure("The program created a folder in `out`: only files can be results.")
+    size = sum(path.stat().st_size for path in paths)
+    if len(paths) > FILES_MAX or size > FILES_BYTES_MAX:
+        raise ProgramFailure(
+            f"The program wrote too much to `out` (files {len(paths)}, bytes {size}); "
+            f"the limits are {FILES_MAX} files and {FILES_BYTES_MAX} bytes."
+        )
+    for path in paths:
+        try:
+            plain_file_name(path.name)
+        except ValueError as error:
+            # The name follows the colon, because it may quote a row.
+            raise ProgramFailure(f"The program must rename a file in `out`: {path.name!r}; {error}.") from None
+    return {path.name: path.read_bytes() for path in paths}
+
+
+def _delete(out: Path) -> None:
+    try:
+        out.rmdir()  # Most items write nothing, and this is much faster.
+    except OSError:
+        shutil.rmtree(out, ignore_errors=True)
 
 
 def _traceback(error: BaseException | None) -> str:

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from node.base.documents import read_json
-from node.base.work import OUTPUT_CHARACTERS_MAX, Resources, WorkProgram, WorkRange
+from node.base.work import OUTPUT_CHARACTERS_MAX, Resources, WorkProgram, WorkRange, without_details
 from node.edge.compute.local import LocalEngine
 from node.edge.compute.values import from_json, to_extended_json, to_json
 
@@ -48,6 +48,40 @@ def run(item, data, config):
     assert failed.failure is not None
     assert (following.value, following.files) == ([1], ("lines.txt",))
     assert (tmp_path / "1" / "lines.txt").read_text() == "item 1"
+
+
+async def test_a_late_file_of_an_earlier_item_is_not_part_of_the_next_result(tmp_path):
+    source = """
+import contextlib, pathlib, threading
+
+next_began = threading.Event()
+
+def write_late(out):
+    next_began.wait()
+    with contextlib.suppress(FileNotFoundError):
+        pathlib.Path(out, "late.txt").touch()
+
+def run(item, data, config):
+    global writer
+    if item == 0:
+        writer = threading.Thread(target=write_late, args=(config["out"],))
+        writer.start()
+    else:
+        next_began.set()
+        writer.join()
+"""
+    results = await run(source, [0, 1], config={}, out=tmp_path)
+
+    assert [(result.failure, result.files) for result in results] == [(None, ())] * 2
+
+
+async def test_an_invalid_file_name_is_quoted_only_in_the_failures_details(tmp_path):
+    source = "def run(item, data, config): open(config['out'] + '/.secret', 'w').close()"
+
+    (result,) = await run(source, [0], config={}, out=tmp_path)
+
+    assert "'.secret'" in result.failure
+    assert without_details(result.failure) == "The program must rename a file in `out`"
 
 
 @pytest.mark.slow
