@@ -83,6 +83,7 @@ def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools
         second = json.loads(command("task", "retry", first["task"], "--item-run-at-most", "1min", "--json").stdout)
         tools.wait_for(lambda: not stored("inputs") and not stored("received"), "the inputs to be deleted")
         again = command("task", "retry", second["task"])
+        shown = command("task", "show", second["task"]).stdout
         listed = json.loads(command("task", "list", "--json").stdout)
     finally:
         site.stop()
@@ -97,6 +98,7 @@ def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools
     assert not any(MARKER in content or b"the feed" in content for content in kept)
     assert (second["error"], second["value"]) == (None, [item * 3 for item in range(count)])
     assert [task["items"] for task in listed] == [2, count]
+    assert f"{count} of {count} finished" in shown
     assert "only its owner can retry it" in str(foreign.exception)
     assert "nothing to retry" in str(again.exception)
     tools.assert_clean(site.logs())

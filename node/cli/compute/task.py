@@ -167,12 +167,18 @@ def show(context: typer.Context, task: TaskId, json: Json = False) -> None:
         return
     caveat = " (run only by the data owners, so results cannot be verified)" if details["data"] else ""
     state, why = _state(details), details["why"] or details["error"]
+    finished = f"{details['accepted']} of {details['items']}"
+    runners = details["runners"]
+    if end is not None:
+        # The ledger counts neither the items that were fetched after a stop, nor those of a retry's earlier tasks.
+        finished = f"{end['items']['done'] + end['failed']} of {end['items']['all']}"
+        runners = end["runners"]
     rows: list[tuple[str, object]] = [
         ("id", details["id"]),
         ("owner", details["owner"]),
         ("state", f"{state} ({why})" if why else state),
-        ("items", f"{details['accepted']} of {details['items']} finished{caveat}"),
-        *((f"run by {runner}", counted(count, "item")) for runner, count in details["runners"].items()),
+        ("items", f"{finished} finished{caveat}"),
+        *((f"run by {runner}", counted(count, "item")) for runner, count in runners.items()),
         *((f"not using {member}", why) for member, why in details["left_out"].items()),
         *(("data", data) for data in details["data"]),
     ]
