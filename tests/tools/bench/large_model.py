@@ -1,6 +1,6 @@
 """Part `large`: two secure rounds of a script's model on three daemons, one of which is killed in the second round.
 
-`--count` is the model's size in MB. The run needs about 7 times that in memory, and 35 times on the disk. Training is a
+`--count` is the model's size in MB. The run needs about 7 times that in memory, and 25 times on the disk. Training is a
 formula of the weights and the member's number, so the result can be checked one tensor at a time.
 """
 
