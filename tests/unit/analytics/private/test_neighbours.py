@@ -29,6 +29,7 @@ from node.analytics.worker.process import Worker
 from node.base.errors import EXPLAINED
 from node.programs.extra_files import digest_of
 from node.tables import file_source
+from tests.tools.variants import long, sample
 
 SITES = ("east", "west")
 NAMES = ("id", "age", "weight", "days", "died", "grade", "smoker", "seen")
@@ -136,8 +137,14 @@ def sent(analysis, path, state):
     return (loaded.model_dump(exclude={"notes"}), reply, len(words), record), np.frombuffer(words, "<i4")
 
 
-@pytest.mark.parametrize("unit", [None, "id"])
-@pytest.mark.parametrize("kind", QUERIES)
+@pytest.mark.parametrize(
+    ("kind", "unit"),
+    [
+        *((kind, "id") for kind in QUERIES),
+        *(long(kind, None) for kind in QUERIES if kind != "table1"),
+        ("table1", None),
+    ],
+)
 @settings(max_examples=4, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(first=unit_rows, second=unit_rows, at=st.integers(1, len(OTHERS)))
 @example(first=[ORDINARY], second=[("",) * 7], at=len(OTHERS))
@@ -219,7 +226,7 @@ def test_a_row_adds_only_its_own_vector_in_other_formats(tmp_path, suffix, other
             assert (together - without == own).all(), cell
 
 
-@pytest.mark.parametrize("kind", QUERIES)
+@pytest.mark.parametrize("kind", sample(QUERIES, "count", "table1", "km", "logistic"))
 def test_the_worker_adds_fresh_noise_of_the_declared_size(tmp_path, kind):
     analysis, path = analysis_of(kind, None), written(tmp_path / "rows.csv", OTHERS)
     frame, silent = selected(analysis, path), PrivateComputation(private_procedure_for(analysis), np.zeros)
