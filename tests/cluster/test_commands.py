@@ -347,6 +347,7 @@ def test_ages_in_months_are_refused_before_anything_is_published_unless_the_colu
     pair.lepton("east", "job", "withdraw", job)
 
 
+@pytest.mark.long
 def test_from_rows_to_a_model_without_writing_a_column(pair):
     table, draft = pair.root / "patients.csv", pair.root / "drafted.toml"
     table.write_text(rows(200, 0))

@@ -131,6 +131,7 @@ async def test_killed_while_training(trial):
     await killed_and_back(trial, victim, witness)
 
 
+@pytest.mark.long
 async def test_killed_while_leaves_travel(trial):
     victim, witness = "zurich_basel", "budapest"
     await trial.until_training_with_all(witness)
@@ -138,6 +139,7 @@ async def test_killed_while_leaves_travel(trial):
     await killed_and_back(trial, victim, witness)
 
 
+@pytest.mark.long
 async def test_killed_while_the_model_is_gathered(trial):
     victim, witness = "budapest", "long_beach"
     await trial.until_training_with_all(witness)

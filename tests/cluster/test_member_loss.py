@@ -152,6 +152,7 @@ def replace_north(net, number):
     net.until_level()
 
 
+@pytest.mark.long
 def test_with_a_fourth_member_without_data_a_member_that_lost_its_keys_keeps_its_name(tmp_path, tools):
     site = tools.Site(tmp_path, ("east", "north", "west", "witness"))
     site.found("quartet", QUICK)

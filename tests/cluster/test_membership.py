@@ -96,6 +96,7 @@ def state_of(seen, org):
     return next((member["state"] for member in seen["members"] if member["org"] == org), None)
 
 
+@pytest.mark.long
 def test_one_grows_to_four_and_shrinks_to_one_under_load(tmp_path, tools):
     site = tools.Site(tmp_path, ["m1"])
     site.found("growing")

@@ -135,6 +135,7 @@ def found(tmp_path_factory, tools):
         tools.assert_clean(site.logs())
 
 
+@pytest.mark.long
 def test_two_of_three_refound_admit_a_third_and_train_with_their_budgets_intact(found, tools):
     net = found("east", "north", "west")
     site, root = net.site, net.root

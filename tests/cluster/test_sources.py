@@ -202,6 +202,7 @@ def test_a_job_gives_the_same_model_as_clean_files(net, clean, mixed, tools):
     assert job["model"] == expected["model"]
 
 
+@pytest.mark.long
 def test_a_regression_equals_that_of_clean_files_and_an_independent_fit(net, clean, mixed):
     rows = [row for table in TABLES.values() for row in zip(*table.values(), strict=True) if None not in row]
     oracle = LogisticRegression(C=np.inf, solver="newton-cholesky", tol=1e-12).fit(

@@ -148,6 +148,7 @@ def test_interrupted_in_mid_training_it_stops_everything(spawn, tmp_path, tools,
     tools.assert_clean(site.logs())
 
 
+@pytest.mark.long
 @pytest.mark.real_exec
 @pytest.mark.parametrize("members", [2, long(4)])
 def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without_torch(spawn, tmp_path, tools, members):
@@ -181,6 +182,7 @@ def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without
     site.stop()
 
 
+@pytest.mark.long
 @FORKED_BY_DEFAULT
 def test_killed_in_mid_training_with_keep_the_job_still_finishes(spawn, tmp_path, tools, forked):
     site = tools.Site(tmp_path / "net", ORGS)

@@ -163,6 +163,7 @@ def test_a_regression_survives_a_killed_daemon_and_its_saved_page_verifies(net, 
     net.run("east", "verify", net.root / "fit.html", "--genesis", net.root / "genesis.json")
 
 
+@pytest.mark.long
 def test_a_query_runs_during_training_and_then_validates_the_model(net, tools):
     (net.root / "job.json").write_text(json.dumps(JOB))
     job = net.publish("east", "job", "propose", net.root / "job.json")

@@ -45,6 +45,7 @@ def rows_in(path):
         return list(csv.DictReader(file))
 
 
+@pytest.mark.long
 def test_table(follow, tmp_path):
     # Members choose their validation rows secretly, and with them the best round.
     follow("table.md", Transcript(tolerance=0.04, varying="^(round|Saved to)"))
@@ -66,6 +67,7 @@ def test_forecast(follow, tmp_path):
     assert "station DL-LGA" in (tmp_path / "forecast.svg").read_text()
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("forked_programs")
 def test_script(follow, tmp_path):
     # A script gets new seeds in each run.
@@ -135,6 +137,7 @@ def test_the_manual_counts_shared_patients(tmp_path, tools):
     tools.assert_clean(site.logs())
 
 
+@pytest.mark.long
 def test_network(tmp_path, tools):
     site = tools.Site(tmp_path, ("east", "north", "south", "west"))
     try:

@@ -76,6 +76,7 @@ def wait_for_round(site, job, orgs):
     status_once(site, "north", has_ended, f"a round of {orgs}")
 
 
+@pytest.mark.long
 def test_certificates_are_renewed_during_a_job(site, tools, shift_clocks):
     def card(org):
         return read_card(site.folder(org) / "card.json").body

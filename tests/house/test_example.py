@@ -185,6 +185,7 @@ def run_in(root: Path, script: str, *arguments: str) -> str:
     return done.stdout.splitlines()[-1]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_contract_with_all_that_belongs_to_it_takes_few_files_and_works(tmp_path: Path) -> None:
     contract = blocks((ROOT / "node/ledger/contracts/README.md").read_text(), "python")[0]
@@ -217,6 +218,7 @@ def test_new_permit_kind_appears_in_every_inbox_and_its_stop_reaches_the_ledger(
     assert seen["audited"] == [seen["id"], seen["id"]]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_new_model_family_takes_few_files_and_is_drafted_trained_shown_and_applied(tmp_path: Path) -> None:
     touched = build(tmp_path, "Adding a model family", {})

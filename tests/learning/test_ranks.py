@@ -185,6 +185,7 @@ def data(tmp_path):
     return tmp_path / "rows.csv"
 
 
+@pytest.mark.long
 async def test_all_ranks_read_the_table_with_the_approved_hints(pair, tmp_path):
     async def read_as_of(_job):
         return ["missing=weight=999"]
@@ -245,6 +246,7 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     assert "Training on 2 workers failed, so one process trains the rest of the job: a rank exited" in pair.log
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("signal", "grace_s", "timeout_s", "expected"),
     [

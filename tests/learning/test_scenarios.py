@@ -147,6 +147,7 @@ def careful_area(recipe_json: bytes, parts: Parts) -> float:
     return area
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("seeds", [1, long(4)])
 def test_the_hospitals_gain_by_training_together(tmp_path, seeds):

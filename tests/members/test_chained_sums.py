@@ -63,6 +63,7 @@ def assert_centralized(network, job):
     assert open_model(model)[1] == trained_locally(model, list(network.files.values()))
 
 
+@pytest.mark.long
 async def test_a_job_needs_few_blocks_and_reports_its_sums(tmp_path):
     async with tree_members(tmp_path) as network:
         worker = Worker(m1 := network.cluster["m1"])
@@ -83,6 +84,7 @@ async def test_a_job_needs_few_blocks_and_reports_its_sums(tmp_path):
         )
 
 
+@pytest.mark.long
 async def test_the_model_survives_a_missing_link_a_new_node_key_and_a_crash(tmp_path):
     async with tree_members(tmp_path, 4) as network:
         cluster, m1 = network.cluster, network.cluster["m1"]

@@ -19,6 +19,7 @@ def rows(yes, no):
     return "\n".join(["age,smoker,ill", *lines])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("recipe", [LOGISTIC, TREES], ids=["logistic", "trees"])
 async def test_a_job_trains_the_model_of_explicit_values(tmp_path, recipe):
     explicit, models = {"m1": ("true", "false"), "m2": ("true", "false"), "m3": ("false", "false")}, []

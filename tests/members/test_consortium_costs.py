@@ -14,6 +14,7 @@ pytestmark = pytest.mark.slow
 FRAMES_PER_PEER_MAX = 900 / 19
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("members", [4, 6])
 def test_a_regression_has_bounded_blocks_and_syncs_and_linear_frames(members):
     spent = run_on_virtual_cores(members, consortium.regression, math.inf)

@@ -103,6 +103,7 @@ def contents(cluster, entries):
     return keys, journal.checksum_at(entries), rows, {path: path.read_bytes() for path in files}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2))])
 async def test_damage_is_harmless_or_named_and_repaired(seed, tmp_path):
     random = Random(seed)

@@ -124,6 +124,7 @@ def read_everything(member):
     json.dumps([backend.status(), jobs, models, [backend.read(topic, {}) for topic in topics]], allow_nan=False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("version", "waves"), [long(protocol.FIRST, 3), long(protocol.LATEST, 3), (protocol.LATEST, 1)]
 )

@@ -59,6 +59,7 @@ def named(notes, code, field):
     return [note.fields[field] for note in notes if has_code(note, code)]
 
 
+@pytest.mark.long
 async def test_rebuild_updates_chains_in_order_and_only_when_asked(add):
     notes = []
     async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:

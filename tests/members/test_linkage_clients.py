@@ -34,6 +34,7 @@ async def type_at(member, *words):
     return " ".join(f"{done.output} {done.exception or ''}".replace("│", " ").split())
 
 
+@pytest.mark.long
 async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
     async with Cluster(2, network="memory") as cluster, client(m1 := cluster["m1"]) as own, client(m2 := cluster["m2"]):
         await add_rows(cluster, "m1/patients", PATIENTS, tmp_path)

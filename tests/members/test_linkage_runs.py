@@ -84,6 +84,7 @@ def bytes_of(path):
     return path.read_bytes() if path.exists() else b""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("killed", [BANK, INSURER])
 async def test_a_kill_midway_costs_one_attempt_and_an_offline_peer_none(tmp_path, killed):
     (other,) = PERSONS.keys() - {killed}

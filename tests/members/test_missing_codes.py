@@ -32,6 +32,7 @@ def files_with(text, folder):
     return {path.name for path in folder.rglob("*") if path.is_file() and text in path.read_bytes()}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("recipe", "in_vault"), [(LOGISTIC, False), (TREES, True)], ids=["file", "trees in vault"])
 async def test_declared_codes_give_the_model_of_a_clean_file_after_a_restart(tmp_path, recipe, in_vault):
     async with tree_members(tmp_path, 2) as network:

@@ -226,6 +226,7 @@ async def test_a_table_job_is_drafted_trained_and_used_from_the_command_line(lap
         assert json.loads((laptop / "predictions.json").read_text()) == pytest.approx(expected.answers)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_the_other_commands_work_without_a_folder(laptop, tmp_path):
     async with server() as (member, url, local):

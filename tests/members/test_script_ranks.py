@@ -16,6 +16,7 @@ from tests.tools.scripts import new_model, write_data
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 
 
+@pytest.mark.long
 async def test_two_ranks_follow_the_original_script_under_torchrun(tmp_path):
     original, file = write_ddp_script(tmp_path / "original", "range(3)"), tmp_path / "job.toml"
     (data := original.parent / "scans").mkdir()

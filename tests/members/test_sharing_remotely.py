@@ -261,6 +261,7 @@ async def test_a_grant_needs_two_people_who_approve_the_same_terms(sites):
                 await first.data.remove(name)
 
 
+@pytest.mark.long
 @pytest.mark.real_exec
 @pytest.mark.timeout(600)
 async def test_the_small_client_shares_data_and_deploys_a_contract(sites, tmp_path):

@@ -28,6 +28,7 @@ def parameters(file):
 
 
 # The scales start at max_update, so the first rounds are coarse.
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*Rounding to 16 bits:UserWarning")
 async def test_a_job_matches_the_simulator_and_its_continuation_survives_dropouts(tmp_path):
     (file := tmp_path / "job.json").write_text(json.dumps(JOB | {"deadline_ms": 3_000}))

@@ -78,7 +78,7 @@ _SUITES = (
     ),
     Suite(
         "long",
-        "the soak, more seeds and variants, spawn without forks, and the type check for macOS",
+        "the soak, more seeds and variants, the slowest end-to-end tests, and the type check for macOS",
         shares=("tests",),
         options=("--long",),
     ),

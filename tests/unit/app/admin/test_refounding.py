@@ -597,7 +597,7 @@ def test_the_protocol_version_stays_and_can_be_upgraded(tmp_path, version):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("killed", [long(0), long(1), 2, long(3), 4])
+@pytest.mark.parametrize("killed", [long(0), long(1), long(2), long(3), 4])
 def test_a_step_that_is_killed_at_any_change_can_be_repeated(net, tmp_path, killed):
     steps = [("ada", "file", "--with", "bob"), ("bob", "file"), ("ada", "file"), ("bob", "file")]
     steps.append(("cid", "ada/genesis.json"))

@@ -51,6 +51,7 @@ def test_a_draft_learns_from_the_weekday_and_hour_of_a_time(tmp_path):
         draft_from_rows(path, "at")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rows", [150, long(400)])
 def test_a_draft_trains_on_hundreds_of_correlated_columns(tmp_path, rows):
     rng = np.random.default_rng(0)

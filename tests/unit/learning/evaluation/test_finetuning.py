@@ -279,6 +279,7 @@ async def test_bad_arguments_are_rejected_before_training(tmp_path, monkeypatch,
         await Member(tmp_path).models.finetune("model.safetensors", **arguments)
 
 
+@pytest.mark.long
 def test_a_program_with_its_own_metric_and_a_data_folder_runs_in_a_worker(tmp_path, monkeypatch):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
     inputs = torch.linspace(-1, 1, 400)

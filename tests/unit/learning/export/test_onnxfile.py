@@ -86,6 +86,7 @@ def test_the_graph_answers_what_predict_does(tmp_path, model, label):
     np.testing.assert_allclose(found, expected, rtol=1e-5, atol=1e-5)
 
 
+@pytest.mark.long
 async def test_the_graph_of_a_program_that_reads_images_takes_them(tmp_path):
     data = Path(node.local.__file__).parent / "scenarios/digits/east.parquet"
     recipe = json.dumps(
