@@ -17,8 +17,9 @@ REQUIREMENTS = {
     "hivemind": ("hivemind==1.1.12",),
     "linkage": ("openmined-psi==2.0.6",),
     "lora": ("transformers==5.27.1", "peft==0.22.0", "accelerate==1.16.0"),
+    "segmentation": ("monai==1.6.2", "nibabel==5.5.0"),
 }
-BORROWING = ("hivemind", "lora")
+BORROWING = ("hivemind", "lora", "segmentation")
 """Topics that use whichever of their dependencies the project has, to save a download of torch."""
 _PIP = (sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
 

@@ -297,6 +297,7 @@ PARTS: Mapping[str, Benchmark] = {
     "privacy-visits": Benchmark(UNIT_METRICS, lambda place: measure_units(place.root), on_request=True),
     "accuracy-cnn": _accuracy("cnn", sixteen_bits.measure_cnn),
     "accuracy-lora": _accuracy("lora", sixteen_bits.measure_lora),
+    "segmentation": _accuracy("segmentation", sixteen_bits.measure_segmentation),
     "sharing-rules": Benchmark(("decisions_per_s",), lambda place: measure_rulings()),
     "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),

@@ -1,4 +1,4 @@
-"""Part `accuracy`: what a secure job with 16 bits loses against a plain one with 24, in points of validation accuracy.
+"""Parts `accuracy` and `segmentation`: the points of validation score that a secure 16-bit job loses against 24 bits.
 
 Four sites run in the simulator. Both jobs of a seed have the same initial model, batches and validation rows, so they
 differ only in the encoding. The CNN is the `digits` scenario. The LoRA example fine-tunes a small random BERT, on
@@ -6,11 +6,13 @@ synthetic texts whose classes overlap, and whose shares differ between the sites
 """
 
 import csv
+import operator
 import os
 import statistics
 import subprocess
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +25,8 @@ from tests.tools.bench.metrics import Metric
 from tests.tools.bench.progress import progress
 from tests.tools.reference_packages import installed
 
-SEEDS = 2
+EXAMPLES = ROOT / "docs" / "examples"
+SEEDS = 3
 ROUNDS = 8
 ENCODINGS = {24: {"aggregation.secure": False}, 16: {"aggregation.secure": True, "aggregation.bits": 16}}
 TEXT_ROWS = (250, 350, 450, 550)
@@ -55,13 +58,10 @@ def measure_cnn(root: Path, seeds: int = SEEDS) -> list[Metric]:
 
 def measure_lora(root: Path, seeds: int = SEEDS) -> list[Metric]:
     """The loss of accuracy of `docs/examples/trainer-lora`."""
-    before = os.environ.get("PYTHONPATH", "")
-    # The simulator's processes inherit the environment.
-    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, (str(installed("lora")), before)))
 
     def run(settings: Mapping[str, Any], seed: int) -> lepton.Simulation:
         return lepton.simulate(
-            ROOT / "docs" / "examples" / "trainer-lora" / "train.py",
+            EXAMPLES / "trainer-lora" / "train.py",
             [_write_texts(root / f"site-{site}.csv", site, seed) for site in range(len(TEXT_ROWS))],
             arguments=["--epochs", ROUNDS],
             files=[root / "base"],
@@ -70,24 +70,56 @@ def measure_lora(root: Path, seeds: int = SEEDS) -> list[Metric]:
             quiet=True,
         )
 
-    try:
+    with _packages("lora"):
         subprocess.run([sys.executable, "-c", _BASE_MODEL, root / "base"], check=True, stderr=subprocess.DEVNULL)
         return [_compare("lora_accuracy_loss_16_bits", run, seeds)]
+
+
+def measure_segmentation(root: Path, seeds: int = SEEDS) -> list[Metric]:
+    """The loss of Dice score of `docs/examples/segmentation`, on the scans in the folder `HIPPOCAMPUS`."""
+    if not (scans := os.environ.get("HIPPOCAMPUS")):
+        raise ValueError("set HIPPOCAMPUS to the Decathlon's Task04_Hippocampus folder")
+    example = EXAMPLES / "segmentation"
+    folders = [Path(scans, name).resolve() for name in ("imagesTr", "labelsTr")]
+    subprocess.run([sys.executable, example / "split.py", *folders], cwd=root, check=True)
+    data = {train.parent.name: train for train in sorted(root.glob("*/train"))}
+
+    def run(settings: Mapping[str, Any], seed: int) -> lepton.Simulation:
+        recipe = {"recipe.seed": seed, "recipe.reproducible": True}
+        return lepton.simulate(example / "job.toml", data, settings=recipe | settings, seed=seed, quiet=True)
+
+    with _packages("segmentation"):
+        return [_compare("segmentation_accuracy_loss_16_bits", run, seeds, "dice")]
+
+
+@contextmanager
+def _packages(topic: str) -> Iterator[None]:
+    """The simulator's processes inherit the environment."""
+    before = os.environ.get("PYTHONPATH", "")
+    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, (str(installed(topic)), before)))
+    try:
+        yield
     finally:
         os.environ["PYTHONPATH"] = before
 
 
-def _compare(name: str, run: Callable[[Mapping[str, Any], int], lepton.Simulation], seeds: int) -> Metric:
+def _compare(
+    name: str, run: Callable[[Mapping[str, Any], int], lepton.Simulation], seeds: int, score: str = "accuracy"
+) -> Metric:
     percents: dict[int, list[float]] = {bits: [] for bits in ENCODINGS}
     for seed in range(seeds):
         for bits, settings in ENCODINGS.items():
             result = run(settings, seed)
             metrics = result.rounds[-1].metrics
             rows = [result.sites[site].rows for site in metrics]
-            percents[bits].append(100 * statistics.fmean((one["accuracy"] for one in metrics.values()), rows))
-            progress(f"seed {seed}, {bits} bits: accuracy {percents[bits][-1]:.2f}%")
+            percents[bits].append(100 * statistics.fmean((one[score] for one in metrics.values()), rows))
+            progress(f"seed {seed}, {bits} bits: {score} {percents[bits][-1]:.2f}%")
     means = {bits: statistics.mean(values) for bits, values in percents.items()}
-    return Metric(name, means[24] - means[16], {f"accuracy_{bits}_bits_percent": mean for bits, mean in means.items()})
+    raw = {f"{score}_{bits}_bits_percent": mean for bits, mean in means.items()}
+    if seeds > 1:
+        raw["sd_between_seeds"] = statistics.stdev(percents[24])
+        raw["largest_loss"] = max(map(operator.sub, percents[24], percents[16]))
+    return Metric(name, means[24] - means[16], raw)
 
 
 def _write_texts(path: Path, site: int, seed: int) -> Path:

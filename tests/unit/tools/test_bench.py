@@ -136,6 +136,7 @@ def test_the_parts_give_the_figures_that_were_promised():
         "sharing": ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         "accuracy-cnn": ("cnn_accuracy_loss_16_bits",),
         "accuracy-lora": ("lora_accuracy_loss_16_bits",),
+        "segmentation": ("segmentation_accuracy_loss_16_bits",),
         "sharing-rules": ("decisions_per_s",),
         "averaging": (
             "averaging_over_stream",
@@ -213,6 +214,7 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
             "history",
             "linkage",
             "million-ids",
+            "segmentation",
             "gigabyte",
             "private-statistics-1000",
             "private-statistics-50000",
