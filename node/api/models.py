@@ -35,6 +35,7 @@ from node.app.jobs.stored_model import require_intact, require_job_model
 from node.app.tasks.allowlist import local_learner
 from node.authoring.files.job_forms import form_of
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.buffers.views import Buffer
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.base.read_hints import code_hints
@@ -459,7 +460,7 @@ class Models:
         )
 
 
-async def read_model(session: Session, model: Path | str) -> bytes:
+async def read_model(session: Session, model: Path | str) -> Buffer:
     """The contents of a model file, or of the model with this name. Raises `InvalidArgument`."""
     path, _ = await Models(session)._file_of(model)
     return await run_in_thread(lambda: read_model_file(path))

@@ -10,6 +10,7 @@ from typing import Any
 from node.api.session import Session, run_in_thread
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
+from node.base.buffers.views import Buffer
 from node.base.output_links import require_no_output_link
 from node.base.types import is_org_id
 from node.operator.actor import caller
@@ -43,7 +44,7 @@ async def find_data(session: Session, data: Path | str, *, shows_rows: bool = Tr
 
 @asynccontextmanager
 async def find_model_input(
-    session: Session, data: Path | str, model: Path | str, content: bytes
+    session: Session, data: Path | str, model: Path | str, content: Buffer
 ) -> AsyncIterator[tuple[Path, Callable[[Path], None]]]:
     """Like `find_data`, but also yield a function to call before results for these rows are written to a file.
 

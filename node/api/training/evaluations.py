@@ -19,6 +19,7 @@ from node.app.folder.settings import Folder
 from node.app.jobs.continuation import require_approved
 from node.app.jobs.evaluation import EvaluationProposal, evaluation_terms, stage_model
 from node.app.jobs.options import options_from_json
+from node.base.buffers.views import Buffer
 from node.base.messages import Message
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobOptions
@@ -80,7 +81,7 @@ async def with_scores(session: Session, job: Job) -> Job:
     return job | {"notes": [*job["notes"], note]}
 
 
-async def _job_of(session: Session, model: Path | str, file: bytes) -> Job | None:
+async def _job_of(session: Session, model: Path | str, file: Buffer) -> Job | None:
     """The job that trained the model. For a file, it is a recent one with that result."""
     if not is_model_file(model):
         return await session.client.job(await session.find("job", str(model).partition("/")[0]))

@@ -4,12 +4,13 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from node.api.session import Session, run_in_thread
+from node.base.buffers.views import Buffer
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 
 
 async def reading_hints(
-    session: Session, model: Path | str, content: bytes, hints: Sequence[str], *, labelled: bool = False
+    session: Session, model: Path | str, content: Buffer, hints: Sequence[str], *, labelled: bool = False
 ) -> tuple[str, ...]:
     """Check the user's hints. If `model` names a job, add the codes from this member's approval of it."""
     # Imported lazily: loads pyarrow.

@@ -9,6 +9,7 @@ from node.api.session import Session
 from node.api.training.model_files import excluded_tensors, local_tensors, read_model_file
 from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import atomic_write
+from node.base.buffers.views import Buffer
 from node.base.extras import install_extra
 from node.base.messages import Message
 from node.learning.spec.families import Family, Feature
@@ -79,7 +80,7 @@ def export_state_dict(session: Session, path: Path, out: Path, data: Path | None
     return True
 
 
-def _read_for_export(path: Path, out: Path) -> tuple[bytes, Family]:
+def _read_for_export(path: Path, out: Path) -> tuple[Buffer, Family]:
     """Read a model file. Raises `InvalidArgument` unless it can be exported to `out`."""
     content = read_model_file(path)
     if out.exists() and out.samefile(path):

@@ -7,6 +7,8 @@ from node.api.errors import InvalidArgument
 from node.api.shapes import Job
 from node.app.folder.settings import Folder
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.buffers.mapped import read_or_map
+from node.base.buffers.views import Buffer
 from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.learning.script.layout import Layout
@@ -16,14 +18,14 @@ from node.learning.worker.local_state import local_beside, missed_rounds
 from node.programs.output import printable
 
 
-def read_model_file(path: Path) -> bytes:
-    """The contents of a model file. Raises `InvalidArgument`."""
+def read_model_file(path: Path) -> Buffer:
+    """The contents of a model file, which are mapped if they are large. Raises `InvalidArgument`."""
     try:
         require_no_output_link(path)
         # An untrusted file could be a sparse file of several terabytes.
         if path.stat().st_size > MODEL_FILE_BYTES_MAX:
             raise InvalidArgument(f"{path} exceeds the limit of {MODEL_FILE_BYTES_MAX >> 20} MiB for a model file")
-        return path.read_bytes()
+        return read_or_map(path)
     except OSError as error:
         raise InvalidArgument(f"cannot read the model {path}: {error.strerror}") from error
 
@@ -59,7 +61,7 @@ def check_output(folder: Folder, out: Path) -> None:
         raise InvalidArgument(f"{out} is among the network's models; save the fine-tuned model in another folder")
 
 
-def local_tensors(path: Path, model_file: bytes, warn: Callable[[str], None]) -> bytes | None:
+def local_tensors(path: Path, model_file: Buffer, warn: Callable[[str], None]) -> bytes | None:
     """The tensors that a training script keeps at this member for the model at `path`. None for other models."""
     if not family_of_model(model_file).is_resident:
         return None
@@ -75,7 +77,7 @@ def local_tensors(path: Path, model_file: bytes, warn: Callable[[str], None]) ->
     return local
 
 
-def excluded_tensors(model_file: bytes) -> list[str]:
+def excluded_tensors(model_file: Buffer) -> list[str]:
     """The names of the tensors that a training script does not share."""
     program = JobSpec.within(open_model(model_file)[0]).program
     assert program is not None, "a script is a program"

@@ -12,6 +12,7 @@ from node.analytics.spec.validation import Validate
 from node.analytics.sums.procedure import Result
 from node.api.shapes import Job
 from node.app.tasks.allowlist import local_learner
+from node.base.buffers.views import Buffer
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.target import target_of
@@ -25,7 +26,7 @@ def validation_query(job: Job) -> Validate:
 
 def validate_file(
     folder: Path,
-    model: bytes,
+    model: Buffer,
     data: Path,
     read_as: Sequence[str] = (),
     note: Callable[[str], None] = lambda _line: None,

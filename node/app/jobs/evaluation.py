@@ -13,6 +13,7 @@ from node.app.jobs.proposal import stage
 from node.authoring.files.job_forms import why_not_unwrapped
 from node.authoring.files.job_proposal import JobProposal
 from node.authoring.files.jobfile import DEADLINE_MS
+from node.base.buffers.views import Buffer
 from node.base.codec import encode
 from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId
@@ -58,7 +59,7 @@ class EvaluationProposal(JobProposal):
 
 
 def evaluation_terms(
-    file: bytes,
+    file: Buffer,
     participants: Sequence[str],
     *,
     name: str,
@@ -100,7 +101,7 @@ def evaluation_terms(
     )
 
 
-def stage_model(folder: Folder, terms: JobTerms, file: bytes, beside: Path | None) -> None:
+def stage_model(folder: Folder, terms: JobTerms, file: Buffer, beside: Path | None) -> None:
     """Store what the participants will fetch. `beside` is another folder with extra files. Blocking."""
     if (program := JobSpec.parse(terms.recipe).program) is None:
         stage_start(folder.models, file)
@@ -110,7 +111,7 @@ def stage_model(folder: Folder, terms: JobTerms, file: bytes, beside: Path | Non
     stage(folder, program, file, shared)
 
 
-def _start(recipe: Recipe, file: bytes) -> Start:
+def _start(recipe: Recipe, file: Buffer) -> Start:
     model = start_of(file)
     if recipe.start is None or not recipe.family.runs_program:
         return Start(sha256=model.sha256, values=model.values)

@@ -15,6 +15,8 @@ from node.app.folder.program_files import extra_files_of, make_shared_folder
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs, local_learner
 from node.base.atomic_files import atomic_write
+from node.base.buffers.mapped import read_or_map
+from node.base.buffers.views import Buffer
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.edge.storage import PRIVATE_MODE, write_atomically
@@ -92,7 +94,7 @@ def build_start(
     return one_shot.build_start_file(learner, recipe, start_version(protocol))
 
 
-def check_uploads(recipe: bytes, start: Path | None, files: Sequence[Path]) -> tuple[bytes | None, dict[str, Path]]:
+def check_uploads(recipe: bytes, start: Path | None, files: Sequence[Path]) -> tuple[Buffer | None, dict[str, Path]]:
     """Return the start file, and the shared files by digest. Raises `ExplainedError`, `OSError`.
 
     Whatever the job would serve must have been uploaded. Otherwise a digest from the ledger would be enough to have
@@ -114,7 +116,7 @@ def check_uploads(recipe: bytes, start: Path | None, files: Sequence[Path]) -> t
     return _read_start(start), _shared_among(program, files)
 
 
-def for_ledger(terms: JobTerms, start: bytes | None, protocol: int) -> JobTerms:
+def for_ledger(terms: JobTerms, start: Buffer | None, protocol: int) -> JobTerms:
     """The terms with this start file, and without a source that is kept off the ledger. Raises `LearnerError`."""
     if start is not None:
         recipe = with_start(JobSpec.parse(terms.recipe).recipe, start, start_version(protocol))
@@ -124,7 +126,7 @@ def for_ledger(terms: JobTerms, start: bytes | None, protocol: int) -> JobTerms:
     return replace(terms, recipe=JobSpec.parse(terms.recipe).for_ledger())
 
 
-def stage(folder: Folder, program: Program, start: bytes | None, shared: Mapping[str, Path]) -> None:
+def stage(folder: Folder, program: Program, start: Buffer | None, shared: Mapping[str, Path]) -> None:
     """Store copies of what the proposer serves. `shared` has verified files by digest. Raises `OSError`."""
     if start is not None:
         stage_start(folder.models, start)
@@ -138,10 +140,10 @@ def stage(folder: Folder, program: Program, start: bytes | None, shared: Mapping
             shutil.copyfileobj(original, copy, 1 << 20)
 
 
-def _read_start(path: Path) -> bytes:
+def _read_start(path: Path) -> Buffer:
     if path.stat().st_size > MODEL_FILE_BYTES_MAX:
         raise UploadRefused(f"the initial parameters exceed the limit of {MODEL_FILE_BYTES_MAX >> 20} MiB")
-    file = path.read_bytes()
+    file = read_or_map(path)
     try:
         shapes, parameters = open_start(memoryview(file), start_of(file))
     except (ValueError, OverflowError) as error:

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from node.app.tasks.builtin import inputs
 from node.authoring.files.jobfile import read_job_file, with_program
+from node.base.buffers.mapped import read_or_map
 from node.base.work import WorkProgram
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
@@ -61,7 +62,7 @@ def model_source(kind: str, files: Iterable[Path]) -> str | None:
         # The task itself reports a missing or ambiguous file.
         return None
     if kind == "predict":
-        program = JobSpec.within(open_model(candidates[0].read_bytes())[0]).program
+        program = JobSpec.within(open_model(read_or_map(candidates[0]))[0]).program
         return program.source if program is not None and program.source else None
     match with_program(candidates[0], read_job_file(candidates[0])["recipe"]):
         case {"model": {"source": str(source)}} if source:

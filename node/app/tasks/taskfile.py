@@ -33,6 +33,7 @@ from node.authoring.files.checks.compute import task_problems
 from node.authoring.files.checks.values import duration_problems
 from node.authoring.files.job_forms import form_of, without_zones
 from node.authoring.files.jobfile import read_job_file
+from node.base.buffers.mapped import read_or_map
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import TASK_BYTES_MAX, OversizedError
@@ -296,7 +297,7 @@ def _has_history(file: Path) -> bool:
     """Whether this is a model whose predictions depend on earlier rows."""
     if file.suffix.lower() != ".safetensors":
         return False
-    return JobSpec.within(open_model(file.read_bytes())[0]).recipe.history is not None
+    return JobSpec.within(open_model(read_or_map(file))[0]).recipe.history is not None
 
 
 def _is_job(file: Path) -> bool:

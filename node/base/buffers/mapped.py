@@ -24,7 +24,8 @@ def view_of(file: IO[bytes]) -> memoryview:
 def read_or_map(path: Path) -> Buffer:
     """A file's content, which is mapped if it is large. Blocks; raises `OSError`."""
     with path.open("rb") as file:
-        return view_of(file) if stays_on_disk(os.fstat(file.fileno()).st_size) else file.read()
+        size = os.fstat(file.fileno()).st_size
+        return view_of(file) if stays_on_disk(size) else file.read(size)
 
 
 def join_or_map(blocks: Iterable[Buffer], size: int, folder: Path | None) -> Buffer:

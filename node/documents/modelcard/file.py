@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.base import crypto
+from node.base.buffers.mapped import read_or_map
+from node.base.buffers.views import Buffer
 from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.ports import ChainReader, StateReader, Verifier
@@ -258,13 +260,13 @@ def _embedded_summary(embedded: Embedded, record: JobRecord) -> ForestSummary | 
         raise ModelCardError(f"the card's section on the trees is invalid: {error}") from error
 
 
-def _summary_of(file: bytes) -> ForestSummary:
+def _summary_of(file: Buffer) -> ForestSummary:
     _, forest = open_forest(file)
     assert forest is not None, "the model has the job's recipe"
     return summarize_forest(forest)
 
 
-def _check_model(path: Path, record: JobRecord) -> bytes:
+def _check_model(path: Path, record: JobRecord) -> Buffer:
     """The content of the job's model file."""
     file, result = _read_model(path), record.result
     digest = hashlib.sha256(file).digest()
@@ -292,9 +294,7 @@ def _check_model(path: Path, record: JobRecord) -> bytes:
     return file
 
 
-def _read_model(path: Path) -> bytes:
-    size = path.stat().st_size
-    if size > MODEL_FILE_BYTES_MAX:
+def _read_model(path: Path) -> Buffer:
+    if path.stat().st_size > MODEL_FILE_BYTES_MAX:
         raise ModelCardError(f"{path} is larger than {MODEL_FILE_BYTES_MAX >> 20} MiB, so it is not a model file")
-    with path.open("rb") as file:
-        return file.read(size)
+    return read_or_map(path)

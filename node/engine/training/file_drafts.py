@@ -64,7 +64,7 @@ class FileDrafts(Drafts):
 
     @contextmanager
     def discarded_on_error(self) -> Iterator[None]:
-        """An error in this context deletes the files, so that the next attempt has their space."""
+        """An error in this context deletes the files. A mapped one frees its space once it is unreferenced."""
         with ExitStack() as on_error:
             on_error.callback(self._discard)
             yield

@@ -7,6 +7,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from node.base.buffers.views import Buffer
 from node.learning.backends.interface import Backend
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
@@ -26,6 +27,6 @@ def backend_named(name: str) -> Backend[Any]:
     return backend
 
 
-def export_model(target: Feature, file: bytes, sample: Path | None = None) -> bytes:
+def export_model(target: Feature, file: Buffer, sample: Path | None = None) -> bytes:
     """Convert a model file to one of its family's `exports`. See `Backend.export`. Raises `LearnerError`."""
     return backend_for(read_preprocessing(open_model(file)[0]).recipe).export(target, file, sample)

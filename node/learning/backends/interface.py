@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.buffers.views import Buffer
 from node.learning.data.additions import notes_on_unseen
 from node.learning.data.examples import read_rows
 from node.learning.data.rows import Rows
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
 
 Data = TypeVar("Data")
 
-Model = tuple[Preprocessing, bytes]
+Model = tuple[Preprocessing, Buffer]
 """A preprocessing and its parameters."""
 Split = tuple[Rows, Rows | None]
 """A member's training rows, and its validation rows if it has any."""
@@ -284,7 +285,7 @@ class Backend(ABC, Generic[Data]):
         """The part of a test file on which the model can be scored."""
         return rows
 
-    def export(self, target: Feature, file: bytes, sample: Path | None) -> bytes:
+    def export(self, target: Feature, file: Buffer, sample: Path | None) -> bytes:
         """Convert a model file to one of the family's `exports`. `sample` is data for a program's `load_data`."""
         raise LearnerError("This model cannot be exported.")
 

@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from node.base.buffers.views import Buffer
 from node.learning.backends.interface import Model, Tuned, Tuner
 from node.learning.data.features import features_of, labels_of, weights_of
 from node.learning.data.rows import Rows
@@ -69,7 +70,7 @@ class NetworkTuner(Tuner):
             raise LearnerError(f"Too few rows to tune on: the job's metric is undefined on {self.tuning.count} rows.")
         return schedule
 
-    def _merit(self, preprocessing: Preprocessing, parameters: bytes) -> tuple[float, float]:
+    def _merit(self, preprocessing: Preprocessing, parameters: Buffer) -> tuple[float, float]:
         """The job's metric on the tuning rows, then a loss for when it is tied or undefined. Higher is better."""
         selection = JobSpec.from_json(preprocessing.recipe.model_dump(mode="json")).selection
         evaluation, _ = evaluate_network(preprocessing, parameters, self.tuning)
@@ -91,4 +92,4 @@ def _rounds(start: Model, rows: Rows, rate: float, rounds: int) -> Iterator[byte
     features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)
     weights = weights_of(recipe, rows)
     # The model file may be shared, so the noise that a program adds must stay unpredictable.
-    return train_rounds(preprocessing, parameters, features, labels, rounds, weights, secret_seeds=True)
+    return train_rounds(preprocessing, bytes(parameters), features, labels, rounds, weights, secret_seeds=True)

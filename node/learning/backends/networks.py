@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import torch
 
+from node.base.buffers.views import Buffer
 from node.learning.backends.interface import Backend, Contribution, DryRun, LocalJob, Model, Source, Step, Summary
 from node.learning.backends.network_checks import dry_run_network, probability_warnings
 from node.learning.backends.network_tuning import NetworkTuner
@@ -134,7 +135,7 @@ class NetworkBackend(Backend[NetworkData]):
     def score(self, model: Model, rows: Rows, *, is_shared: bool = False) -> tuple[Evaluation, LabelledOutputs | None]:
         return evaluate_network(*model, rows, secret_seeds=is_shared and needs_secret_seeds(model[0].recipe))
 
-    def export(self, target: Feature, file: bytes, sample: Path | None) -> bytes:
+    def export(self, target: Feature, file: Buffer, sample: Path | None) -> bytes:
         if target is Feature.STATE_DICT:
             return write_state_dict(file)
         # Imported here, because onnx is an optional dependency.
@@ -161,7 +162,7 @@ class NetworkBackend(Backend[NetworkData]):
             weights = weights_of(job.recipe, rows)
         *_, parameters = train_rounds(
             preprocessing,
-            parameters,
+            bytes(parameters),
             features,
             labels,
             job.rounds,

@@ -9,6 +9,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.buffers.views import Buffer
 from node.base.messages import is_warning
 from node.learning.backends.interface import Contribution, DryRun, LocalJob, Model, Source, Step, Summary
 from node.learning.backends.networks import NetworkBackend, NetworkData
@@ -115,7 +116,7 @@ class ScriptBackend(NetworkBackend):
             note("the script evaluates only the part of this data that it uses for validation")
         return rows.part(np.flatnonzero(own))
 
-    def export(self, target: Feature, file: bytes, sample: Path | None) -> bytes:
+    def export(self, target: Feature, file: Buffer, sample: Path | None) -> bytes:
         """Return the state dict of the script's model, or b"" if that needs a `sample`."""
         preprocessing_json, parameters = open_model(file)
         preprocessing = read_preprocessing(preprocessing_json)

@@ -8,6 +8,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.buffers.views import Buffer
 from node.learning.backends.interface import Backend, Boosted, Contribution, DryRun, LocalJob, Model, Source, Step
 from node.learning.backends.scaling import local_scaling
 from node.learning.backends.tree_tuning import TreeTuner
@@ -108,7 +109,7 @@ class TreeBackend(Backend[TreeRows]):
     def notes_on_categories(self, model: Model, rows: Rows) -> list[str]:
         return notes_on_rare(model[0].recipe, decode_forest(model[1]).features, rows)
 
-    def export(self, target: Feature, file: bytes, sample: Path | None) -> bytes:
+    def export(self, target: Feature, file: Buffer, sample: Path | None) -> bytes:
         if target is Feature.XGBOOST:
             return write_xgboost(file)
         # Imported here, because onnx is an optional dependency.

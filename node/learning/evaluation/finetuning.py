@@ -10,6 +10,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.buffers.views import Buffer
 from node.learning.backends import backend_for
 from node.learning.backends.interface import Model, Tuner
 from node.learning.backends.scaling import initial_model
@@ -44,7 +45,7 @@ def default_rounds(job_rounds: int) -> int:
 
 
 def finetune(
-    file: bytes,
+    file: Buffer,
     data: Path,
     split: JobSplit,
     search: Search,

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 import pyarrow
 
+from node.base.buffers.views import Buffer
 from node.learning.backends import backend_for
 from node.learning.data.codes import check_inputs
 from node.learning.data.examples import read_all_rows, read_rows
@@ -41,7 +42,7 @@ def _ignore(note: str) -> None:
 
 
 def predict(
-    file: bytes,
+    file: Buffer,
     data: Path,
     note: Callable[[str], None] = _ignore,
     *,
@@ -114,7 +115,7 @@ def _for_user(recipe: Recipe, output: Any) -> Any:
     return dict(zip(recipe.classes, output, strict=True)) if recipe.classes else output
 
 
-def columns_of(outputs: Sequence[Any], file: bytes, threshold: Threshold | None = None) -> dict[str, list[Any]]:
+def columns_of(outputs: Sequence[Any], file: Buffer, threshold: Threshold | None = None) -> dict[str, list[Any]]:
     """Convert the result of `predict` to output columns. There are none for outputs such as images.
 
     Raises `LearnerError` if `threshold` cannot apply to the outputs.
@@ -124,7 +125,7 @@ def columns_of(outputs: Sequence[Any], file: bytes, threshold: Threshold | None 
     return {name: [None if output is None else next(cells[name]) for output in outputs] for name in columns}
 
 
-def _columns_of(outputs: Sequence[Any], file: bytes, threshold: Threshold | None) -> dict[str, list[Any]]:
+def _columns_of(outputs: Sequence[Any], file: Buffer, threshold: Threshold | None) -> dict[str, list[Any]]:
     recipe = _open(file)[0].recipe
     if recipe.label is None:
         return flat_columns("prediction", outputs or [None]) or {}
@@ -135,7 +136,7 @@ def _columns_of(outputs: Sequence[Any], file: bytes, threshold: Threshold | None
     return {column.name: list(map(column.value, outputs)) for column in _output_columns(file, threshold)}
 
 
-def column_descriptions(file: bytes, threshold: Threshold | None = None) -> dict[str, str]:
+def column_descriptions(file: Buffer, threshold: Threshold | None = None) -> dict[str, str]:
     """Return a description of each output column of a model that predicts one label per row, by name."""
     return {column.name: column.meaning for column in _output_columns(file, threshold)}
 
@@ -191,7 +192,7 @@ def _are_arrays(outputs: Sequence[Any]) -> bool:
     return any(isinstance(value, np.ndarray) for value in values)
 
 
-def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
+def score(file: Buffer, data: Path) -> tuple[list[int], list[float]]:
     """Return matching lists (labels, probabilities), for a model with a 0/1 label. Raises `LearnerError`."""
     preprocessing, parameters = _open(file)
     rows = read_rows(preprocessing.recipe, data, labelled=True, categories=preprocessing.categories)
@@ -200,18 +201,18 @@ def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
     return [int(label) for label in outputs.labels], outputs.predictions.tolist()
 
 
-def judge(file: bytes, data: Sequence[Path], history_rows: Sequence[int] = ()) -> Evaluation:
+def judge(file: Buffer, data: Sequence[Path], history_rows: Sequence[int] = ()) -> Evaluation:
     """Evaluate a model file on these files, after the first `history_rows` of each. Raises `LearnerError`."""
     preprocessing, parameters = _open(file)
     return evaluate_rows(preprocessing, parameters, read_all_rows(preprocessing.recipe, data, skipped=history_rows))
 
 
-def _open(file: bytes) -> tuple[Preprocessing, bytes]:
+def _open(file: Buffer) -> tuple[Preprocessing, Buffer]:
     preprocessing_json, parameters = open_model(file)
     return read_preprocessing(preprocessing_json), parameters
 
 
-def _output_columns(file: bytes, threshold: Threshold | None) -> list[_OutputColumn]:
+def _output_columns(file: Buffer, threshold: Threshold | None) -> list[_OutputColumn]:
     recipe = _open(file)[0].recipe
     label = recipe.label_name
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import numpy as np
 
+from node.base.buffers.views import Buffer
 from node.base.messages import Message
 from node.learning.backends import backend_for
 from node.learning.data.codes import check_inputs, suspected_codes
@@ -19,7 +20,7 @@ from node.learning.spec.target import target_of
 from node.ml.ports import LearnerError, RowScores
 
 
-def row_scores(file: bytes, data: Path, split: JobSplit | None = None, *, read_as: Sequence[str] = ()) -> RowScores:
+def row_scores(file: Buffer, data: Path, split: JobSplit | None = None, *, read_as: Sequence[str] = ()) -> RowScores:
     """Apply a model file to all rows of `data`, or to the validation rows of `split`. Raises `LearnerError`."""
     preprocessing_json, parameters = open_model(file)
     preprocessing = read_preprocessing(preprocessing_json)

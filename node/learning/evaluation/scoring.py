@@ -14,6 +14,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.buffers.views import Buffer
 from node.learning.backends import backend_for
 from node.learning.data.arrays import Floats, Indices, Mask
 from node.learning.data.codes import check_inputs, code_warnings
@@ -52,7 +53,7 @@ class Scores:
 
 
 def report_on(
-    file: bytes,
+    file: Buffer,
     data: Path,
     split: JobSplit | None = None,
     *,
@@ -132,12 +133,12 @@ def validation_mask(recipe: Recipe, rows: Rows, data: Path, split: JobSplit) -> 
     return is_held_out
 
 
-def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> Evaluation:
+def evaluate_rows(preprocessing: Preprocessing, parameters: Buffer, rows: Rows) -> Evaluation:
     """Evaluate parameters on rows that were read with their labels. Raises `LearnerError`."""
     return backend_for(preprocessing.recipe).score((preprocessing, parameters), rows)[0]
 
 
-def score(preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: Hashes) -> Scores:
+def score(preprocessing: Preprocessing, parameters: Buffer, rows: Rows, groups: Hashes) -> Scores:
     """Score parameters on labelled rows. `groups` has a random id for each row's group. Raises `LearnerError`."""
     recipe, selection = preprocessing.recipe, JobSpec.from_json(preprocessing.recipe.model_dump(mode="json")).selection
     backend = backend_for(recipe)
@@ -211,7 +212,7 @@ def _groups_in_file(recipe: Recipe, rows: Rows, data: Path, note: Callable[[str]
 
 
 def _grouped_outputs(
-    preprocessing: Preprocessing, parameters: bytes, rows: Rows, outputs: LabelledOutputs, groups: Groups
+    preprocessing: Preprocessing, parameters: Buffer, rows: Rows, outputs: LabelledOutputs, groups: Groups
 ) -> tuple[LabelledOutputs, Groups]:
     """Outputs with the group of each. If a program may have reordered them, blocks take the place of groups."""
     if rows.examples is None or not (rows.examples.has_own_collate or rows.examples.is_stream):
@@ -223,7 +224,7 @@ def _grouped_outputs(
 
 
 def _random_groups(
-    preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: Groups, names: Collection[str]
+    preprocessing: Preprocessing, parameters: Buffer, rows: Rows, groups: Groups, names: Collection[str]
 ) -> dict[str, Floats]:
     """The error terms of each metric that is defined in every block."""
     recipe, model = preprocessing.recipe, (preprocessing, parameters)

@@ -17,6 +17,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.buffers.views import Buffer
 from node.learning.data.anchors import anchors_of, offsets_of
 from node.learning.data.codes import check_inputs
 from node.learning.data.rows import MISSING, Rows, flags_of, untransformed
@@ -65,7 +66,7 @@ def exported_features(recipe: Recipe, forest: Forest) -> list[ExportedFeature]:
 
 
 def feature_table(
-    file: bytes,
+    file: Buffer,
     data: Path,
     note: Callable[[str], None],
     *,

@@ -6,6 +6,7 @@ from typing import Any, Final
 import numpy as np
 from onnx import TensorProto, compose, helper
 
+from node.base.buffers.views import Buffer
 from node.learning.data.binning import bins_of, edges_of
 from node.learning.export.onnx_columns import MISSING, booleans, category_codes, date_parts, numbers
 from node.learning.export.onnx_graph import Graph
@@ -19,7 +20,7 @@ from node.learning.spec.preprocessing import Preprocessing
 EXAMPLES: Final = "examples"
 
 
-def network_outputs(graph: Graph, preprocessing: Preprocessing, parameters: bytes, sample: Path | None) -> str:
+def network_outputs(graph: Graph, preprocessing: Preprocessing, parameters: Buffer, sample: Path | None) -> str:
     """Add the inputs and the model. A program with `load_data` needs `sample` to determine the input shape."""
     if isinstance(preprocessing.recipe.model, Program):
         return program(graph, trace(preprocessing, parameters, sample, OPSET), encoded_columns(graph, preprocessing))
@@ -34,7 +35,7 @@ def encoded_columns(graph: Graph, preprocessing: Preprocessing) -> str | None:
     return graph.with_checks(graph.add("Concat", parts, axis=1)) if parts else None
 
 
-def network(graph: Graph, preprocessing: Preprocessing, parameters: bytes, features: str) -> str:
+def network(graph: Graph, preprocessing: Preprocessing, parameters: Buffer, features: str) -> str:
     """Add the layers of a logistic or MLP model. The result has shape (rows, outputs)."""
     flat = finite_parameters(preprocessing, parameters, "The model")
     tensors, start = {}, 0

@@ -4,6 +4,7 @@ import io
 
 import torch
 
+from node.base.buffers.views import Buffer
 from node.learning.program.loader import wrap_program_errors
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
@@ -13,7 +14,7 @@ from node.ml.ports import LearnerError
 from node.programs.framing import BODY_BYTES_MAX
 
 
-def write_state_dict(file: bytes) -> bytes:
+def write_state_dict(file: Buffer) -> bytes:
     """Return a model file's complete state dict in safetensors format, with frozen tensors and in their own types.
 
     This builds a program's model, so it needs the sandbox. Raises `LearnerError`.

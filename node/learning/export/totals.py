@@ -3,13 +3,14 @@
 from pathlib import Path
 
 from node.base.atomic_files import atomic_write
+from node.base.buffers.views import Buffer
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.sums import ExportedTotals
 
 
-def export_totals(model: bytes, out: Path) -> list[str]:
+def export_totals(model: Buffer, out: Path) -> list[str]:
     """Write the totals of a model file that was exported to `out`, and say so, if it has any. Raises `OSError`."""
     preprocessing, _ = open_model(model)
     if (totals := read_preprocessing(preprocessing).sums) is None:

@@ -7,6 +7,7 @@ from typing import Any
 import torch
 from torch import nn
 
+from node.base.buffers.views import Buffer
 from node.base.messages import Message
 from node.learning.data.batches import inputs_in_order
 from node.learning.data.examples import read_rows
@@ -35,7 +36,7 @@ class _Scores(nn.Module):
         return scores_of(self.network, inputs, inputs.shape[0], self._recipe).reshape(inputs.shape[0], -1)
 
 
-def trace(preprocessing: Preprocessing, parameters: bytes, data: Path | None, opset: int) -> Any:
+def trace(preprocessing: Preprocessing, parameters: Buffer, data: Path | None, opset: int) -> Any:
     """Return the program's network as an ONNX model with a dynamic batch size. Raises `LearnerError`."""
     example = _example(preprocessing, data)
     scores = _Scores(load(preprocessing, parameters), preprocessing.recipe).cpu().eval()

@@ -9,6 +9,7 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.buffers.views import Buffer
 from node.base.time_zones import NO_ZONE, UTC
 from node.learning.export.feature_table import BASE_MARGIN, ExportedFeature, exported_features
 from node.learning.spec.columns import zones_of
@@ -38,7 +39,7 @@ _KIND_VALUES: Final = {
 }
 
 
-def write_xgboost(file: bytes) -> bytes:
+def write_xgboost(file: Buffer) -> bytes:
     """Convert a tree model's file to an XGBoost model. Raises `LearnerError`."""
     preprocessing, forest = open_forest(file)
     assert forest is not None, "the caller checks the kind of model"

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, assert_never
 
+from node.base.buffers.views import Buffer
 from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.models import LINEAR_BINS_LIMIT, Logistic
@@ -40,7 +41,7 @@ class Equation:
     terms: tuple[Term, ...]
 
 
-def equations_of(preprocessing_json: bytes, parameters: bytes) -> tuple[Equation, ...]:
+def equations_of(preprocessing_json: bytes, parameters: Buffer) -> tuple[Equation, ...]:
     """One for each of three or more classes, and otherwise one. Empty unless the model is linear."""
     preprocessing = read_preprocessing(preprocessing_json)
     if not isinstance(preprocessing.recipe.model, Logistic):
@@ -48,7 +49,7 @@ def equations_of(preprocessing_json: bytes, parameters: bytes) -> tuple[Equation
     return tuple(_equation(preprocessing, *output) for output in _outputs(preprocessing, parameters))
 
 
-def _outputs(preprocessing: Preprocessing, parameters: bytes) -> Iterator[tuple[str, float, Iterable[float]]]:
+def _outputs(preprocessing: Preprocessing, parameters: Buffer) -> Iterator[tuple[str, float, Iterable[float]]]:
     """The name, the bias and the weights of each output."""
     recipe = preprocessing.recipe
     label = recipe.label

@@ -13,6 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 from pydantic import Field, ValidationError
 
+from node.base.buffers.views import Buffer
 from node.base.errors import describe_errors
 from node.learning.spec.columns import CATEGORIES_MAX, CLASSES_MIN, PART_SIZES, Categorical, Date, DatePart, Numeric
 from node.learning.spec.families import ESTIMATORS_MAX
@@ -93,9 +94,10 @@ def encode_tree(tree: Tree) -> bytes:
     return b"".join([_TREE_PREFIX.pack(len(splits), len(sets)), *parts, sets])
 
 
-def decode_forest(data: bytes) -> Forest:
+def decode_forest(content: Buffer) -> Forest:
     """Decode an untrusted forest. Raises `LearnerError` unless it is valid and canonical."""
-    _require(len(data) <= FOREST_BYTES_MAX, f"it has more than {FOREST_BYTES_MAX} bytes")
+    _require(len(content) <= FOREST_BYTES_MAX, f"it has more than {FOREST_BYTES_MAX} bytes")
+    data = bytes(content)
     _require(len(data) >= _PREFIX.size and data.startswith(_MAGIC), "it does not start with the format's signature")
     _, version, header_bytes = _PREFIX.unpack_from(data)
     if version != _VERSION:
@@ -171,7 +173,7 @@ def decode_trees(data: bytes | memoryview, features: Sequence[Feature] | None = 
     )
 
 
-def forest_of(preprocessing: Preprocessing, parameters: bytes) -> Forest:
+def forest_of(preprocessing: Preprocessing, parameters: Buffer) -> Forest:
     """Decode a forest. Raises `LearnerError` unless it has the recipe's objective, features and constraints."""
     forest, recipe = decode_forest(parameters), preprocessing.recipe
     _require((forest.objective, len(forest.base)) == _outputs_of(recipe), "its objective does not match the label")

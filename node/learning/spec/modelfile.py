@@ -83,7 +83,7 @@ def model_header(
     if parameters is None:
         entries = _header_entries(preprocessing.layout)
     elif not preprocessing.recipe.family.has_tensors:
-        forest_of(preprocessing, bytes(parameters))
+        forest_of(preprocessing, parameters)
         entries = _forest_entries(len(parameters))
     else:
         finite_parameters(preprocessing, parameters, "The model")
@@ -96,7 +96,7 @@ def model_header(
     return len(text).to_bytes(8, "little") + text
 
 
-def write_fine_tuned(base: bytes, parameters: Buffer, numeric: Mapping[str, Standardization] | None = None) -> bytes:
+def write_fine_tuned(base: Buffer, parameters: Buffer, numeric: Mapping[str, Standardization] | None = None) -> bytes:
     """Serialize a locally fine-tuned model. It names the file `base`, and claims no differential privacy.
 
     `numeric` replaces the scaling of the numeric columns.
@@ -235,7 +235,7 @@ def _open(file: Buffer) -> tuple[bytes, Preprocessing, memoryview, Forest | None
     if not preprocessing.recipe.family.has_tensors:
         if header != _forest_entries(len(parameters)):
             raise LearnerError("The model file is truncated, or has other tensors than its trees.")
-        return preprocessing_json, preprocessing, parameters, forest_of(preprocessing, bytes(parameters))
+        return preprocessing_json, preprocessing, parameters, forest_of(preprocessing, parameters)
     if header != _header_entries(preprocessing.layout):
         raise LearnerError("The model file's tensors do not match the float32 layout in its metadata.")
     finite_parameters(preprocessing, parameters, "The model file")

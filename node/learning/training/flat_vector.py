@@ -9,6 +9,7 @@ import numpy as np
 import torch
 from torch import nn
 
+from node.base.buffers.views import Buffer
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import load_tensors, plain_buffers, shared_tensors
 from node.learning.spec.modelfile import finite_parameters
@@ -17,14 +18,14 @@ from node.learning.training.master_weights import MasterWeights
 from node.learning.training.tensor_views import tensor_over
 
 
-def tensors_of(preprocessing: Preprocessing, parameters: bytes) -> dict[str, torch.Tensor]:
+def tensors_of(preprocessing: Preprocessing, parameters: Buffer) -> dict[str, torch.Tensor]:
     """Views of the vector. Raises `LearnerError` if it is invalid."""
     flat = tensor_over(finite_parameters(preprocessing, parameters, "The base model"))
     parts = flat.split([tensor.length for tensor in preprocessing.layout])  # type: ignore[no-untyped-call]
     return {tensor.name: part.view(tensor.shape) for tensor, part in zip(preprocessing.layout, parts, strict=True)}
 
 
-def fill(network: nn.Module, tensors: dict[str, torch.Tensor], parameters: bytes) -> None:
+def fill(network: nn.Module, tensors: dict[str, torch.Tensor], parameters: Buffer) -> None:
     """Load the `tensors_of` this vector. A stand-in takes over its memory, if it may."""
     if _is_taken_over(parameters, network):
         for name, value in network.named_parameters():

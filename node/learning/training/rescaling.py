@@ -5,6 +5,7 @@ from typing import Any, Final
 import numpy as np
 import torch
 
+from node.base.buffers.views import Buffer
 from node.learning.data.features import features_of
 from node.learning.data.rows import Rows
 from node.learning.spec.columns import Numeric
@@ -23,7 +24,7 @@ INPUTS_MAX: Final = 4096
 RIDGE: Final = 1e-2
 
 
-def rescaled(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> tuple[Preprocessing, bytes]:
+def rescaled(preprocessing: Preprocessing, parameters: Buffer, rows: Rows) -> tuple[Preprocessing, Buffer]:
     """Return a model with the member's scaling for its narrow columns, and nearly the same predictions on `rows`.
 
     The first layer is refitted to its old outputs by ridge regression. Models other than MLPs are returned unchanged.

@@ -12,6 +12,7 @@ import numpy as np
 import torch
 from torch import nn
 
+from node.base.buffers.views import Buffer
 from node.learning.data.anchors import starts_of
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
@@ -39,7 +40,7 @@ ELEMENTS_MAX: Final = 2**20
 
 
 def evaluate_network(
-    preprocessing: Preprocessing, parameters: bytes, rows: Rows, *, secret_seeds: bool = False
+    preprocessing: Preprocessing, parameters: Buffer, rows: Rows, *, secret_seeds: bool = False
 ) -> tuple[Evaluation, LabelledOutputs | None]:
     """Return the metrics on labelled rows, and the outputs if the job has a label. Raises `LearnerError`.
 
@@ -75,14 +76,14 @@ def evaluate_network(
     return replace(evaluation, metrics=finite, selected=selected, ratios=ratios, has_finite_outputs=is_finite), outputs
 
 
-def network_outputs(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> LabelledOutputs:
+def network_outputs(preprocessing: Preprocessing, parameters: Buffer, rows: Rows) -> LabelledOutputs:
     """Return the labels and predictions of a job with a label. Raises `LearnerError`."""
     network, batches = _prepare(preprocessing, parameters, rows)
     with torch.no_grad():
         return _labelled_outputs(preprocessing, network, batches, rows)
 
 
-def _prepare(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> tuple[nn.Module, ValidationBatches]:
+def _prepare(preprocessing: Preprocessing, parameters: Buffer, rows: Rows) -> tuple[nn.Module, ValidationBatches]:
     recipe, network = preprocessing.recipe, load_for_evaluation(preprocessing, parameters)
     if isinstance(recipe.model, Program):
         # Any randomness is the same for every model, so that it does not decide which one is best.

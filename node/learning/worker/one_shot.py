@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar
 import numpy as np
 from pydantic import ConfigDict, TypeAdapter, ValidationError
 
+from node.base.buffers.views import Buffer
 from node.base.documents import read_object
 from node.base.errors import describe_errors
 from node.base.types import Digest
@@ -88,7 +89,7 @@ def try_program(
 
 def predict(
     learner: ProcessLearner,
-    file: bytes,
+    file: Buffer,
     data: Path,
     note: Callable[[str], None],
     *,
@@ -112,7 +113,7 @@ def predict(
 
 def report_on(
     learner: ProcessLearner,
-    file: bytes,
+    file: Buffer,
     data: Path,
     split: JobSplit | None = None,
     *,
@@ -137,14 +138,14 @@ def report_on(
     return _validate(MODEL_REPORT, body)
 
 
-def row_scores(learner: ProcessLearner, file: bytes, data: Path, read_as: Sequence[str] = ()) -> RowScores:
+def row_scores(learner: ProcessLearner, file: Buffer, data: Path, read_as: Sequence[str] = ()) -> RowScores:
     """Run `row_scores.row_scores` on all rows in a worker."""
     return _run(learner, learner.scores(_JOB, file, data, None, read_as))
 
 
 def finetune(
     learner: ProcessLearner,
-    file: bytes,
+    file: Buffer,
     data: Path,
     split: JobSplit,
     search: Search,
@@ -160,7 +161,7 @@ def finetune(
     return _validate(MODEL_COMPARISON, body), write_fine_tuned(file, parameters)
 
 
-def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:
+def export(learner: ProcessLearner, file: Buffer, data: Path | None) -> bytes:
     """Export a model to ONNX in a worker."""
     request, parts = ExportRequest(target="ONNX"), [open_model(file)[0], file]
     _, (body,) = _run(learner, learner.call(_JOB, request, parts, ExportReply, data=data))
@@ -168,7 +169,7 @@ def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:
 
 
 def export_state_dict(
-    learner: ProcessLearner, file: bytes, local: bytes | None = None, data: Path | None = None
+    learner: ProcessLearner, file: Buffer, local: bytes | None = None, data: Path | None = None
 ) -> bytes:
     """Export a model's state dict in a worker.
 
