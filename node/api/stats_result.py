@@ -43,8 +43,12 @@ class StatsResult:
 
     def fitted(self) -> str:
         """Return the expression for a GLM's fitted values, to use in later queries. See docs/propensity.md."""
+        if self.json.get("imputation") or self.json.get("meta_analysis"):
+            raise InvalidArgument(
+                "a fit with `impute` or `meta_analysis` has no fitted values; fit the model without that argument"
+            )
         if self.id is None or self.json.get("kind") != "glm" or not self.json.get("converged"):
-            raise InvalidArgument("fitted values need a `glm` that converged, in an exact study or its rehearsal")
+            raise InvalidArgument("fitted values need a `glm` that converged, in an exact study or `lepton.rehearse`")
         return f'fitted("{self.id[:8]}")'
 
     def text(self, width: int = 100) -> str:

@@ -129,6 +129,13 @@ class Rehearsal(Queries):
         return None
 
     def _fit(self, id_: str, plan: Plan) -> EarlierFit:
+        if not self._keeps_fits:
+            raise InvalidArgument(
+                Message.of(
+                    "a command with {--data} keeps no earlier fits. Use fitted() in an exact study, or with rehearse() "
+                    "in Python or R"
+                )
+            )
         path = self._fit_path(id_, plan)
         if not path.exists():
             raise InvalidArgument(

@@ -28,7 +28,10 @@ with_fit_id <- function(expression, env) {
 fit_id <- function(fit, name) {
   if (is_string(fit)) return(fit)
   if (!inherits(fit, "lepton_glm")) fail(name, " must be the result of fed_glm(), so that the sites have its coefficients.")
-  if (inherits(fit, "lepton_imputed") || is_meta_analysis(fit) || is_private(fit)) needs_rows()
+  if (is_private(fit)) needs_rows()
+  if (inherits(fit, "lepton_imputed") || is_meta_analysis(fit)) {
+    fail("A fit with impute or meta_analysis has no fitted values. Fit the model without that argument.")
+  }
   if (!isTRUE(fit$json$converged)) fail(name, " has not converged, so it has no fitted values. print(", name, ") says why.")
   substr(fit$id, 1, 8)
 }

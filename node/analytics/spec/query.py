@@ -194,10 +194,16 @@ class Analysis:
         if not self.query.fits:
             return
         if not self.is_protected:
-            raise AnalyticsError("A query on one file keeps no earlier fits. Use fitted() in an exact study.")
+            raise AnalyticsError(
+                "A query on one file keeps no earlier fits. Use fitted() in an exact study, or with rehearse() in "
+                "Python or R."
+            )
         if isinstance(self.query, Regression) and self.query.impute:
             raise AnalyticsError(
-                Message.of("An earlier fit has no predictions for imputed rows. Remove {--impute} or fitted().")
+                Message.of(
+                    "An earlier fit has no predictions for imputed rows. Remove {--impute} to use the complete cases, "
+                    "or adjust for the confounders in the formula in place of fitted()."
+                )
             )
 
     def _check_exact_features(self) -> None:

@@ -55,6 +55,14 @@ def test_each_file_or_value_is_a_site(sites, tmp_path):
         assert list(found.values()) == pytest.approx(expected, abs=1e-8)
 
 
+def test_a_command_with_data_rejects_fitted_values(sites):
+    data = [f"--data={path}" for path in sites.values()]
+
+    result = CliRunner().invoke(command, ["stats", "count", '--where=fitted("0123abcd") > 0', *data])
+
+    assert "keeps no earlier fits" in str(result.exception)
+
+
 def test_the_default_plan_has_the_levels_of_all_sites_in_order(sites):
     assert list(estimates(lepton.rehearse(sites).glm("y ~ grade", family="gaussian").json))[1:] == ["gradeb", "gradec"]
 
