@@ -38,6 +38,7 @@ class StatsResult:
         In an exact study, `exclusions` counts the rows by reason, and `persons` the values of each identifier.
         In a private one, `private` has the cost.
         `data_versions` has the `version` and `registered_ms` of each site that uses a registered data set.
+        Two results of a guarded or exact study have the same `data_tag` only if no site's table changed between them.
         """
         return self.report.json
 

@@ -125,7 +125,7 @@ async def test_an_opt_out_ends_the_use_of_earlier_fits_even_if_the_query_is_appr
         study = await net.propose(EXACT, kinds=("glm", "table1"))
         await net.approve("m1", choices=ACCEPT)
         await net.approve("m2", "", data_set=DATA, choices=ACCEPT)
-        await net.result(fit := await net.ask(MODEL))
+        before = (await net.result(fit := await net.ask(MODEL)))["result"]
         query = await net.ask(using(fit))
         await net.calls("m2").approve_query(query)
 
@@ -136,5 +136,7 @@ async def test_an_opt_out_ends_the_use_of_earlier_fits_even_if_the_query_is_appr
         assert (await net.ended(query))["state"] == "failed"
         refit = MODEL.model_copy(update={"where": using(fit).where})
         assert "m2 refused: Its data has changed since fit" in await refusal(net, refit)
-        await net.result(fit := await net.ask(MODEL))
-        assert (await net.run(MODEL.model_copy(update={"where": using(fit).where})))["result"]["rows"] == 126
+        after = (await net.result(fit := await net.ask(MODEL)))["result"]
+        filtered = (await net.run(MODEL.model_copy(update={"where": using(fit).where})))["result"]
+        assert filtered["rows"] == 126
+        assert before["data_tag"] != after["data_tag"] == filtered["data_tag"]

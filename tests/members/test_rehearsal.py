@@ -37,5 +37,7 @@ async def test_answers_and_refusals_equal_those_of_members(disclosure):
             final = await studies.run(query)
             result, refusal = await asyncio.to_thread(rehearsed, study, query)
 
+            if final["result"] is not None:
+                del final["result"]["data_tag"]  # It derives from the daemons' keys.
             assert result == final["result"]
             assert refusal == ((final["rule"], final["message"]) if query.cohort == "few" else None)

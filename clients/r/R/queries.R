@@ -37,10 +37,7 @@ ask_again <- function(x, ...) {
     send(x$study, x$request$kind, replace(x$request$arguments, names(changes), changes)),
     lepton_warning = function(note) if (conditionMessage(note) %in% x$report$warnings) invokeRestart("muffleWarning")
   )
-  # A refresh can overtake the query. An opt-out removes rows without any new version of the study.
-  require_same_study(x)
-  require_same_total(x, again)
-  if (is.null(changes[["formula"]]) && !identical(again$json$rows, x$json$rows)) data_changed()
+  if (!have_same_data(x, again)) data_changed()
   again
 }
 

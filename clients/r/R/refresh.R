@@ -29,10 +29,13 @@ study_version <- function(x, id = x$request$arguments$study) call_api(login_of(x
 # The server moves a query of a refreshed study to the new version.
 require_same_study <- function(x) if (!is.null(study_version(x)[["superseded_by"]])) data_changed()
 
-# An opt-out makes no new version of the study. But in an exact one, the used and excluded rows of any query add up to all rows.
-require_same_total <- function(before, after) {
-  total <- function(json) if (!is.null(json[["exclusions"]])) json[["rows"]] + json[["excluded"]]
-  if (identical(before$json$cohort, after$json$cohort) && isTRUE(total(before$json) != total(after$json))) data_changed()
+# An opt-out makes no new version of the study, so only the results show it. Before protocol version 6 they have no
+# tag, but their used and excluded rows add up to all rows.
+have_same_data <- function(...) {
+  documents <- lapply(list(...), `[[`, "json")
+  agree <- function(value_of) length(unique(Filter(length, lapply(documents, value_of)))) < 2
+  agree(function(json) json[["data_tag"]]) && agree(function(json) json[["data_versions"]]) &&
+    agree(function(json) json[["rows"]] + json[["excluded"]])
 }
 
 # An amendment that only adds a derived column keeps the data, so a model can be updated with that column.
@@ -54,6 +57,6 @@ update.lepton_model <- function(object, formula., ..., study = NULL, evaluate = 
   if (is.null(study)) require_same_data(object)
   if (!evaluate) return(call)
   fit <- eval.parent(call)
-  if (is.null(study)) require_same_total(object, fit)
+  if (is.null(study) && !have_same_data(object, fit)) data_changed()
   fit
 }

@@ -6,7 +6,7 @@ given_fits <- function(...) {
   if (!all(vapply(fits, inherits, TRUE, "lepton_model"))) {
     fail("anova() takes only Lepton's fits and test. To test each term given all others, use drop1(fit).")
   }
-  if (length(unique(lapply(fits, function(fit) fit$json[["data_versions"]]))) > 1) {
+  if (!have_same_data(...)) {
     fail("The fits are of different versions of the data. Fit the earlier ones again.", type = "DataChanged")
   }
   unname(fits)

@@ -6,8 +6,8 @@
   owners that follow the study. If others must approve the refresh, it fails with their names, and the study keeps its
   earlier data until they have. You can repeat the call at any time.
 
-  A result belongs to the rows that it was computed on. After a refresh, functions that ask again from an earlier
-  result, such as \code{drop1}, \code{fed_contrast} and \code{update}, stop with an error of class
+  A result belongs to the rows that it was computed on. After a refresh or an opt-out, functions that ask again
+  from an earlier result, such as \code{drop1}, \code{fed_contrast} and \code{update}, stop with an error of class
   \code{lepton_data_changed}.
 }
 \usage{

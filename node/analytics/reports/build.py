@@ -21,7 +21,7 @@ MALFORMED: Final = (LookupError, TypeError, ValueError, AttributeError, Arithmet
 """What a result of the wrong shape can raise."""
 _ENVELOPE: Final = ("kind", "rows", "excluded", "sites", "cohort", "trimmed", "dropped", "uninformative")
 """The keys of every result that is not private."""
-_OPTIONAL_ENVELOPE: Final = ("exclusions", "has_empty_site", "empty_sites", "constants")
+_OPTIONAL_ENVELOPE: Final = ("exclusions", "has_empty_site", "empty_sites", "constants", "data_tag")
 _REASONS: Final = {
     "dropped": "dropped by their owners",
     "missing": "with {} missing",

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
-from numpy.typing import NDArray
+from numpy.typing import ArrayLike, NDArray
 
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.spec.plan import SITE
@@ -86,10 +86,12 @@ class Computation:
         self._analysis = analysis = procedure.analysis
         self._sites_are_exposed = own_cells or analysis.plan.per_site_rules or len(analysis.sites) < MASKING_SITES_MIN
         self._tallied = procedure.groups_max if analysis.version >= 2 else 0
-        self._sizes = (_VETO_SIZE, *map(_with_envelope, (Size(counts=self._tallied), *procedure.sizes)))
         self._census = None if analysis.is_guarded or analysis.version < 2 else Census(analysis)
+        sizes = [_with_envelope(size) for size in (Size(counts=self._tallied), *procedure.sizes)]
         if self._census is not None:
-            self._sizes += (self._census.step.size,)
+            sizes.append(self._census.step.size)
+        self._has_tag = analysis.version >= 4
+        self._sizes = (_VETO_SIZE, *(replace(size, counts=size.counts + self._has_tag) for size in sizes))
         self._paused: _Paused | None = None
         self._lock = threading.RLock()
 
@@ -265,9 +267,10 @@ class Computation:
         return {**envelope, "cohort": query.cohort, **(yield from rounds)}
 
     def _exact_rounds(self, procedure: Procedure, census: Census) -> Generator[Sum | _Vetoes, Totals, Result]:
-        counted = census.read((yield census.step))
+        totals, tag = yield from self._sum_with_tag(census.step)
+        counted = census.read(totals)
         self._sites_with_rows((yield _Vetoes(own_cells=False)))
-        return counted | (yield from procedure.steps())
+        return counted | tag | (yield from procedure.steps())
 
     def _guarded_rounds(self, procedure: Procedure) -> Generator[Sum | _Vetoes, Totals, Result]:
         analysis = self._analysis
@@ -285,7 +288,7 @@ class Computation:
             step, result = next(steps), None
         except StopIteration as stop:
             step, result = Sum(Size(), lambda frame: ((), ())), stop.value
-        totals = yield _add_envelope(step)
+        totals, tag = yield from self._sum_with_tag(_add_envelope(step))
         rows, excluded = totals.counts[-_ENVELOPE_COUNTS:].tolist()
         if rows < sites * analysis.k:
             raise InconsistentSumsError
@@ -304,8 +307,22 @@ class Computation:
             **dict(zip(_ENVELOPE_FLAGS, exclusions.tolist(), strict=True)),
             # Like the tally, it doesn't tell an empty cohort from a small one. It doesn't say which sites, or how many.
             **({"has_empty_site": True} if analysis.version >= 2 and sites < len(analysis.sites) else {}),
+            **tag,
             **result,
         }
+
+    def _sum_with_tag(self, step: Sum) -> Generator[Sum, Totals, tuple[Totals, Result]]:
+        """The step's totals, and the result's `data_tag`: the sum of the sites' tags, which changes if any does."""
+        if not self._has_tag:
+            return (yield step), {}
+
+        def local(frame: Frame) -> tuple[ArrayLike, ArrayLike]:
+            counts, reals = step.local(frame)
+            return np.append(np.asarray(counts, np.float64), frame.data_tag), reals
+
+        totals = yield replace(step, size=replace(step.size, counts=step.size.counts + 1), local=local)
+        tag = int(totals.counts[-1])
+        return replace(totals, counts=totals.counts[:-1]), {"data_tag": f"{tag:x}"} if tag else {}
 
     def _sites_with_rows(self, totals: Totals) -> int:
         sites = int(totals.counts[0])

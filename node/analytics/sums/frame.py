@@ -46,6 +46,8 @@ class Frame:
     """The excluded rows by reason, unless the study is guarded."""
     secret: bytes = field(default=b"", repr=False)
     """Seeds the site's random draws for its rows. It is the same in all rounds of a query, and after a restart."""
+    data_tag: int = 0
+    """Identifies the site's whole table, so it changes with an opt-out. Only a daemon has one."""
     ids: Mapping[str, IdCounts] = field(default_factory=dict)
     """By identifier, in an exact study."""
     predictions: Mapping[Prediction, NDArray[np.float64]] = field(default_factory=dict)

@@ -81,6 +81,8 @@ class Contribute(Strict):
     safeguards: Safeguards = Safeguards()
     row_secret: str = Field(default="", repr=False)
     """`Frame.secret`, in hexadecimal."""
+    data_tag: int = 0
+    """See `Frame.data_tag`."""
     fits: tuple[tuple[str, EarlierFit], ...] = Field(default=(), repr=False)
     """With their ids, in the order of `needed_fits`."""
 

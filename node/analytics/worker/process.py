@@ -144,7 +144,7 @@ def _select(site: Site, request: Contribute, recipe: bytes, history: Sequence[by
         selected = site.select(query, request.sites.index(request.site), history, request.site)
     except Blocked as blocked:
         return _Selection(computation, veto=blocked.rule)
-    frame = replace(selected.frame, secret=bytes.fromhex(request.row_secret))
+    frame = replace(selected.frame, secret=bytes.fromhex(request.row_secret), data_tag=request.data_tag)
     return _Selection(computation, frame, selected.record)
 
 

@@ -150,6 +150,11 @@ class ApprovedRows:
         """Seeds a query's random draws for this member's rows. It outlasts a restart and a rotation of keys."""
         return hmac.digest(self._gate.secret, b"lepton/row-draws\0" + query, "sha256")
 
+    def data_tag(self, origin: Digest, sha256: Digest) -> int:
+        """32 bits that identify a table in all versions of a study. The key keeps others from testing guesses of it."""
+        tag = hmac.digest(self._gate.secret, b"lepton/data-tag\0" + origin + sha256, "sha256")
+        return int.from_bytes(tag[:4], "big")
+
     async def record_use(self, job: JobView) -> None:
         """Add to the audit trail that a job or query reads rows, unless it is there. Raises `LearnerError`."""
         if self._record_use is not None:

@@ -230,6 +230,7 @@ class StudyData:
                 own_cells=own_cells,
                 safeguards=safeguards,
                 row_secret=self._rows.row_secret(query.id).hex(),
+                data_tag=self._rows.data_tag(study.origin, _sha256(table)),
                 fits=tuple(fits.items()),
             )
             inputs = [encoded_plan_of(study), query.terms.recipe, state, secret, *history.cohorts]
