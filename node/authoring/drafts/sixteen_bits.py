@@ -20,6 +20,8 @@ HEADROOM: Final = 32
 """Other members and later rounds may change a value by more than the trial did."""
 MAX_UPDATE_MIN: Final = 2**-9
 """The smallest power of two that the ledger's billionths hold exactly."""
+NOISE_SHARE: Final = 2**-14
+"""About the noise in a changed value of the first round's average, as a share of `max_update`."""
 _TRIAL: Final = {
     "do": "train",
     "round": 1,
@@ -36,17 +38,35 @@ class SixteenBits:
 
     peak: float | None = None
     """The largest change of a value in a trial round, if there was a usable one."""
+    rms: float = math.inf
+    """The root mean square of that round's changes, without the values that did not change."""
+
+    @property
+    def max_update(self) -> float:
+        """The limit for each value's change in a round."""
+        return MAX_UPDATE if self.peak is None else power_of_two_above(max(HEADROOM * self.peak, MAX_UPDATE_MIN))
+
+    @property
+    def is_too_coarse(self) -> bool:
+        """Whether the noise of 16 bits would exceed the update, as when a few values change far more than most."""
+        return NOISE_SHARE * self.max_update > self.rms
 
     @property
     def settings(self) -> dict[str, float]:
         """The entries for `[aggregation]`."""
-        if self.peak is None:
-            return {"bits": 16, "max_update": MAX_UPDATE}
-        return {"bits": 16, "max_update": power_of_two_above(max(HEADROOM * self.peak, MAX_UPDATE_MIN))}
+        limit = {"max_update": self.max_update}
+        return limit if self.is_too_coarse else {"bits": 16, **limit}
 
     @property
     def note(self) -> str:
         """What the proposer must know about the settings."""
+        if self.is_too_coarse:
+            width = (
+                "The model is large, but the draft does not have bits = 16, whose rounding noise would exceed the "
+                "typical change in a trial round."
+            )
+        else:
+            width = "The model is large, so the draft has bits = 16, which halves a secure job's traffic."
         if self.peak is None:
             origin = "It is the default, because no trial round measured the changes. Lower it for fine-tuning."
         else:
@@ -55,8 +75,8 @@ class SixteenBits:
                 "two, so it reveals that change roughly. Raise it if the learning rate grows after round 1."
             )
         return (
-            "The model is large, so the draft has bits = 16, which halves a secure job's traffic. Such a job clips "
-            f"each value's change in a round to max_update, which is published to all members. {origin}"
+            f"{width} A secure job clips each value's change in a round to max_update, which is published to all "
+            f"members. {origin}"
         )
 
 
@@ -81,15 +101,18 @@ def try_round(process: ScriptProcess, initial: bytes) -> SixteenBits:
         print(f"lepton: the trial round failed, so max_update has its default. {error}", file=sys.stderr)
         return SixteenBits()
     before, after = load(initial), load(trained)
-    peak = 0.0
+    peak = squares = 0.0
+    changed = 0
     for name, tensor in before.items():
         # Running statistics have their own encoding.
         if not tensor.numel() or name.endswith(("running_mean", "running_var")):
             continue
-        change = float((after[name].float() - tensor.float()).abs().max())
-        if not math.isfinite(change):
-            return SixteenBits()
+        changes = (after[name].float() - tensor.float()).abs_()
         if name in process.introduction.layout.buffers:
-            change /= STATISTICS_SCALE
-        peak = max(peak, change)
-    return SixteenBits(peak or None)
+            changes /= STATISTICS_SCALE
+        if not changes.isfinite().all():
+            return SixteenBits()
+        peak = max(peak, float(changes.max()))
+        changed += int(changes.count_nonzero())
+        squares += float(changes.square_().sum())
+    return SixteenBits(peak, math.sqrt(squares / changed)) if changed else SixteenBits()

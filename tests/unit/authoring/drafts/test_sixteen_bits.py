@@ -1,11 +1,13 @@
 """Drafting 16-bit updates for a large model."""
 
+from types import SimpleNamespace
+
 import pytest
 import safetensors.torch
 import torch
 
 from node.authoring.drafts.script import draft_script
-from node.authoring.drafts.sixteen_bits import SixteenBits, suits_sixteen_bits
+from node.authoring.drafts.sixteen_bits import SixteenBits, suits_sixteen_bits, try_round
 from node.authoring.files.jobfile import read_proposal
 
 SCRIPT = """\
@@ -33,6 +35,25 @@ def test_only_large_models_in_networks_that_support_them_get_16_bits(values, pro
 @pytest.mark.parametrize(("peak", "limit"), [(None, 4), (0.25, 8), (0.26, 16), (1e-12, 2**-9), (1e30, 2**19)])
 def test_max_update_is_a_power_of_two_with_headroom(peak, limit):
     assert SixteenBits(peak).settings == {"bits": 16, "max_update": limit}
+
+
+@pytest.mark.parametrize(
+    ("rest", "settings"),
+    [(0.0, {"bits": 16, "max_update": 32}), (0.01, {"bits": 16, "max_update": 32}), (1e-4, {"max_update": 32})],
+)
+def test_an_update_that_16_bits_would_drown_keeps_its_full_width(rest, settings):
+    trained = torch.full((1_000_000,), rest)
+    trained[0] = 1
+    initial = safetensors.torch.save({"weight": torch.zeros_like(trained)})
+    script = SimpleNamespace(
+        call=lambda *_: (None, (safetensors.torch.save({"weight": trained}), b"", b"")),
+        introduction=SimpleNamespace(layout=SimpleNamespace(buffers=())),
+    )
+
+    drafted = try_round(script, initial)
+
+    assert drafted.settings == settings
+    assert ("does not have bits = 16" in drafted.note) == ("bits" not in settings)
 
 
 @pytest.mark.slow
