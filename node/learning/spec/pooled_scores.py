@@ -3,7 +3,7 @@
 Members compute this record from each round's sum. It is a file of its own, which only participants get: a model file
 has just its salted digest, because models are passed on.
 
-- A model is selected if its weighted mean is strictly better than that of every earlier one, as in a plain loop.
+- A model is selected if its weighted mean is better than that of every earlier one. With `sums_ratios`, a tie suffices.
 - Only scores from the same members are subtracted. The first score of other members is their baseline. A later model
   must gain more over it than the selected model led by at the change.
 - If a member's departure leaves too few examples while the job is improving, the latest model is selected.
