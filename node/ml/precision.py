@@ -80,8 +80,8 @@ def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tup
     if small:
         counts = _listed([(tensor, tensor.underflowed) for tensor in small])
         notes.append(
-            f"Changes are below the resolution of {_step(max_update):.2g} in {counts}. If the model does not learn, "
-            f"lower max_update in the job's [aggregation] table; it is {max_update:g}."
+            f"Changes are below the finest resolution, {_step(max_update):.2g}, in {counts}. If the model does not "
+            f"learn, lower max_update in the job's [aggregation] table; it is {max_update:g}."
         )
     return tuple(notes)
 

@@ -58,8 +58,8 @@ class AggregationTable(StrictModel):
     max_update: float | None = Field(default=None, ge=1e-6, le=1e6)
     """In secure and private jobs, the largest change of one value in a round. Default: 4.
 
-    Larger changes are clipped. The precision is 2⁻²¹ of the smallest power of two that is at least this large. With
-    `bits = 16`, it starts at about 2⁻¹⁵ of that, and doubles in each round while changes are small. In other jobs,
+    Larger changes are clipped. The step size is 2⁻²¹ of the smallest power of two that is at least this large. With
+    `bits = 16`, it starts at about 2⁻¹⁵ of that, and halves in each round while changes are small. In other jobs,
     a value above 4 widens the first round's range, and later ranges follow the updates.
     """
     momentum: float = Field(default=0.0, ge=0, le=0.999999)

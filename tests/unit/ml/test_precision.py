@@ -27,7 +27,7 @@ def test_the_notes_name_clipped_and_underflowing_tensors_except_batch_norm_stati
 
     assert clipping.startswith("WARNING: changes of up to 7.5 are clipped to max_update = 4 in large (2 of 3), so")
     assert "Set max_update = 16 in" in clipping
-    assert underflow.startswith("Changes are below the resolution of 1.9e-06 in tiny (2 of 3). ")
+    assert underflow.startswith("Changes are below the finest resolution, 1.9e-06, in tiny (2 of 3). ")
 
 
 def test_a_suitable_max_update_removes_its_note():

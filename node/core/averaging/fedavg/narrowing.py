@@ -32,9 +32,9 @@ _DROWNED_SHARE_MAX: Final = 0.1
 """A few drowned values are normal, such as those of a bias before a normalization layer."""
 _DROWNED: Final = Message.warning(
     "update-drowned",
-    "Rounding to 16 bits drowns much of the update in noise, which stays in the model. The noise halves in "
-    "each of a job's first {rounds} rounds. To avoid it, lower max_update in the job's [aggregation] table "
-    "to a few times the largest change of a parameter in one round, or remove bits = 16.",
+    "Rounding to 16 bits drowns much of the update in noise, which stays in the model. A tensor's noise halves "
+    "in each of a job's first {rounds} rounds, as far as its largest change allows. To avoid it, propose the job again "
+    "without bits = 16. A lower max_update in its [aggregation] table only reduces the noise of the first rounds.",
     rounds=LEVEL_MAX,
 )
 
