@@ -20,11 +20,14 @@ ate <- quote(ifelse(hormon == 1, 1 / fitted(ps), 1 / (1 - fitted(ps))))
 rows$w <- with(rows, ifelse(hormon == 1, 1 / p, 1 / (1 - p)))
 
 test_that("inverse probabilities give the result of ipw", {
-  fit <- quietly(fed_coxph(study, Surv(dtime, death) ~ hormon, weights = ate))
+  expect_warning(fit <- quietly(fed_coxph(study, Surv(dtime, death) ~ hormon, weights = ate, robust = FALSE)), "has no effect")
   oracle <- coxph(Surv(dtime, death) ~ hormon + strata(site), rows, weights = w)
   short <- quietly(fed_coxph(study, Surv(dtime, death) ~ hormon, ipw = treatment))
   expect_same(c(coef(fit), vcov(fit)), c(coef(oracle), vcov(oracle)))
   expect_equal(c(coef(fit), vcov(fit)), c(coef(short), vcov(short)), tolerance = 1e-12)
+  expect_equal(fit$var, oracle$var, tolerance = 1e-6)
+  for (name in c("naive.var", "residuals", "linear.predictors")) expect_error(fit[[name]], class = "lepton_error")
+  expect_error(weights(fit), "stay at their sites")
 })
 
 test_that("weights can be stabilized, truncated or those of the overlap", {
@@ -49,6 +52,8 @@ test_that("weights can be stabilized, truncated or those of the overlap", {
 
 test_that("the score can trim, stratify and adjust", {
   again <- quietly(update(ps, hormon ~ age + nodes, subset = fitted(ps) > 0.05 & 0.5 > ps$fitted.values))
+  expect_error(predict(again, study), "only the rows that a fit used")
+  expect_error(quietly(mean(again$linear.predictors)), "na.rm = TRUE")
   kept <- subset(rows, p > 0.05 & p < 0.5)
   kept$logit <- predict(glm(hormon ~ age + nodes, binomial, kept, control = tight))
   fit <- quietly(fed_glm(study, death ~ hormon + predict(again), binomial))
@@ -83,7 +88,10 @@ test_that("weighted curves are those of survfit", {
   save_result(curves, saved("curves.html"))
   oracle <- survfit(Surv(dtime, death) ~ hormon, rows, weights = w)
   for (key in c("time", "n.risk", "n.event", "n.censor", "surv", "lower", "upper")) expect_same(curves[[key]], oracle[[key]])
-  expect_same(summary(curves, times = 1826)$std.error, summary(oracle, times = 1826)$std.err)
+  parts <- function(at) list(at$surv, at$std.err, at$lower, at$upper)
+  expect_same(parts(summary(curves, times = 1826)), parts(summary(oracle, times = 1826)))
+  expect_error(summary(curves)$table, "quantile")
+  expect_error(curves$cumhaz, "tidy")
   expect_same(quantile(curves, 0.25), quantile(oracle, 0.25))
 })
 
@@ -95,7 +103,7 @@ prepared <- function(d, p) {
   d <- transform(d, decade = age * 0.1, logit = qlogis(e), stage = factor(grade), old = age > 60, years = dtime / 365.25)
   subset(d, e > 0.05 & age <= max(age[hormon == 1]))
 }
-trimmed <- prepared(study, fitted(ps))
+trimmed <- prepared(study, ps$fitted.values)
 pooled <- prepared(rows, rows$p)
 
 test_that("added columns have their names in a model", {
@@ -124,6 +132,18 @@ test_that("crosstabs and histograms take weights", {
   overlap <- plot(quietly(fed_histogram(trimmed, e, by = hormon, breaks = 0:3 / 10, weights = ipw)))
   expected <- xtabs(ipw ~ cut(e, c(-Inf, 0:3 / 10, Inf), right = FALSE) + hormon, pooled)
   expect_same(lapply(overlap$report$figure$groups, `[[`, "counts"), expected)
+})
+
+test_that("a doubly robust estimate is that of R", {
+  model <- death ~ age + log1p(nodes)
+  treated_risk <- function(d, outcome, p) {
+    m <- plogis(predict(outcome, newdata = d))
+    terms <- m + d$hormon * (d$death - m) / p
+    c(mean(terms), var(terms))
+  }
+  outcome <- quietly(fed_glm(study, model, quasibinomial, weights = pmax(hormon, 1e-9)))
+  oracle <- glm(model, binomial, rows, subset = hormon == 1, control = tight)
+  expect_same(quietly(treated_risk(study, outcome, fitted(ps))), treated_risk(rows, oracle, rows$p))
 })
 
 test_that("a fit of this computer is not sent", {

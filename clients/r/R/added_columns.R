@@ -12,10 +12,17 @@ column_names <- function(study, id = study_id(study)) {
 
 added_names <- function(study) names(attr(study, "added"))
 
+names.lepton_study <- function(x) setdiff(column_names(x), "site")
+
+length.lepton_study <- function(x) length(names(x))
+
+dimnames.lepton_study <- function(x) list(NULL, names(x))
+
 `$.lepton_study` <- function(x, name) if (name %in% connection_fields) .subset2(x, name) else x[[name]]
 
 `[[.lepton_study` <- function(x, i, ...) {
-  if (!is_string(i) || i %in% connection_fields) return(NextMethod())
+  if (!is_string(i)) fail('Choose a column by its name, as in study[["age"]].')
+  if (i %in% connection_fields) return(NextMethod())
   if (!i %in% column_names(x)) fail("The study has no column ", i, ". columns(study) lists them.")
   new_variable(x, with_added(as.name(i), x))
 }
@@ -62,8 +69,11 @@ subset.lepton_study <- function(x, subset, ...) {
 }
 
 `[.lepton_study` <- function(x, i, j) {
-  if (nargs() == 2 && !is_variable(i)) return(unclass(x)[i])
-  if (missing(i) || !missing(j) || !is_variable(i)) fail("Choose rows by a condition, as in study[study$age >= 65, ].")
+  if (nargs() == 2 && !missing(i) && is.character(i) && all(i %in% connection_fields)) return(unclass(x)[i])
+  if (!missing(j) || (nargs() == 2 && !missing(i) && !is_variable(i))) {
+    fail("A study keeps all its columns, and a query reads only those that it names. For one column, write study$age.")
+  }
+  if (missing(i) || !is_variable(i)) fail("Choose rows by a condition, as in study[study$age >= 65, ].")
   condition <- operand(i, x)
   if ("duplicated" %in% all.names(condition)) needs_whole_study()
   if (!is.null(attr(x, "kept"))) condition <- call("&", attr(x, "kept"), condition)
@@ -72,8 +82,13 @@ subset.lepton_study <- function(x, subset, ...) {
 
 needs_whole_study <- function() fail("duplicated() needs the whole study. Put all conditions in the query's subset.")
 
-# Editors and backtraces call dim(), so it must neither ask a query nor fail.
-unknown_dim <- function(x) c(NA_integer_, NA_integer_)
+# Editors and backtraces call dim(), so it must neither ask the server nor fail. nrow() and ncol() are not generic, but call it.
+unknown_dim <- function(x) {
+  caller <- sys.function(sys.parent())
+  is_called_by <- function(...) any(vapply(list(...), identical, NA, caller))
+  if (is_called_by(nrow, NROW)) fail("Counting the rows takes a query. Use nobs(fed_count(study)).")
+  c(NA_integer_, if (is_called_by(ncol, NCOL)) length(x) else NA_integer_)
+}
 
 # The expression in the plan's columns. `mark` is applied to each added column's expression.
 with_added <- function(expression, study, mark = identity) {

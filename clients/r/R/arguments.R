@@ -13,7 +13,7 @@ settled_arguments <- list(
 )
 
 argument_remedies <- c(
-  data = "The study, which is the first argument, has the rows.",
+  data = "The study has the rows. Pass it as the first argument, or to update() as study.",
   offset = "Write offset() in the formula.",
   cluster = "Write cluster(id) in a model's formula.",
   id = "Write cluster(id) in a model's formula.",
@@ -26,6 +26,8 @@ argument_remedies <- c(
 check_other_arguments <- function(...) {
   given <- rlang::enquos0(...)
   names <- rlang::names2(given)
+  own <- setdiff(names(formals(sys.function(sys.parent()))), "...")
+  listing <- paste0("This function takes: ", paste(own, collapse = ", "), ".")
   for (at in which(!names %in% idle_arguments)) {
     name <- names[at]
     if (!nzchar(name)) fail("There are too many arguments. Give them by name.")
@@ -33,7 +35,7 @@ check_other_arguments <- function(...) {
     if (length(allowed) && has_value(given[[at]], allowed)) next
     problem <- if (length(allowed)) paste0(name, " can only be ", paste(allowed, collapse = " or "), ".") else
       paste0("There is no argument ", name, ".")
-    fail(problem, " ", if (name %in% names(argument_remedies)) argument_remedies[[name]] else "?fed_glm lists the arguments.")
+    fail(problem, " ", if (name %in% names(argument_remedies)) argument_remedies[[name]] else listing)
   }
 }
 

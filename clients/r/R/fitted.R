@@ -40,4 +40,19 @@ prediction_variable <- function(fit, type) {
   new_variable(fit$study, call(if (type == "link") "predict" else "fitted", fit_id(fit, "fit")))
 }
 
+# A site predicts only the rows that the fit used, from the values that it saw.
+study_prediction <- function(fit, study, type) {
+  variable <- prediction_variable(fit, type)
+  used <- all.vars(stats::formula(fit))
+  inputs_of <- function(study) list(origin_of(study), lapply(used, function(name) attr(study, "added")[[name]]))
+  if (!identical(inputs_of(study), inputs_of(fit$study))) {
+    fail("newdata must be the fit's study, with the model's columns unchanged. For the risks under each treatment, use fed_risks().")
+  }
+  if (!isTRUE(fit$json[["excluded"]] == 0)) {
+    fail("The sites predict only the rows that a fit used, and this one may have excluded some. Omit newdata for those rows. ",
+         "To apply a subgroup's fit to all rows, give the others a negligible weight, as in weights = pmax(treated, 1e-9).")
+  }
+  new_variable(study, variable$expression)
+}
+
 fitted.lepton_glm <- function(object, ...) prediction_variable(object, "response")

@@ -52,16 +52,18 @@ with_constants <- function(expression, columns, env, is_term = TRUE) {
   as.call(parts)
 }
 
-# The sites have no indexing or qlogis(). Their summaries skip missing values.
+# The sites have no indexing, qlogis() or plogis(). Their summaries skip missing values.
 in_site_functions <- function(expression, columns) {
   if (length(expression) < 2 || !reads_rows(expression[[2]], columns)) return(expression)
   x <- expression[[2]]
-  if (is_call(expression, "qlogis") && length(expression) == 2) return(bquote(log(.(x) / (1 - .(x)))))
+  if (is_call(expression, c("qlogis", "plogis")) && length(expression) == 2) return(logistic_call(expression[[1]], x))
   if (is_call(expression, pooled_summaries) && is_call(x, "[") && length(x) == 3 && reads_rows(x[[3]], columns)) {
     expression[[2]] <- call("ifelse", x[[3]], x[[2]], NA)
   }
   expression
 }
+
+logistic_call <- function(name, x) if (name == "qlogis") bquote(log(.(x) / (1 - .(x)))) else bquote(I(1 / (1 + exp(0 - .(x)))))
 
 # complete.cases(a, b) is (!is.na(a) & !is.na(b)), and so is complete.cases(cbind(a, b)).
 all_present <- function(expression) {

@@ -190,12 +190,6 @@ summary_limits <- function(fit, level, exponentiate) {
   ratios
 }
 
-# R's summaries repeat components of their fits, such as `deviance` and `nevent`.
-`$.summary.lepton_model` <- function(x, name) {
-  if (name == "concordance") fail("The concordance takes another query. Use fed_concordance(fit).")
-  x[[name, exact = FALSE]] %or% x[["fit"]][[name]]
-}
-
 coef.summary.lepton_model <- function(object, ...) object$coefficients
 
 print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 3), ...) {

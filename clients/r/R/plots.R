@@ -1,5 +1,8 @@
 # Figures in base graphics. `save_result(x, "figure.svg")` gives Lepton's own.
 
+# What the server's figures have in place of a hidden count.
+hidden_count <- -1
+
 group_colours <- function(count) rep_len(grDevices::palette.colors(8)[c(6, 7, 4, 8, 2, 3, 1)], count)
 
 plot.lepton_result <- function(x, ...) {
@@ -116,7 +119,15 @@ plot.lepton_histogram <- function(x, xlab = x$report$figure$x_label, ylab = NULL
     low <- utils::head(edges, -1)
     high <- edges[-1]
     ranges <- ifelse(is.na(low), paste("<", high), ifelse(is.na(high), paste(">=", low), sprintf("[%s, %s)", low, high)))
-    graphics::barplot(as_vector(group$counts), names.arg = ranges, main = group$label, xlab = xlab, ylab = ylab, ...)
+    counts <- as_vector(group$counts)
+    is_hidden <- counts %in% c(NA, hidden_count)
+    heights <- replace(counts, is_hidden, 0)
+    middles <- graphics::barplot(heights, names.arg = ranges, main = group$label, xlab = xlab, ylab = ylab, ...)
+    # The result's notes describe these stars and dashes.
+    graphics::text(middles, 0, ifelse(is_hidden, "*", ""), pos = 3, xpd = TRUE)
+    for (at in which((is.na(low) | is.na(high)) & heights > 0)) {
+      graphics::rect(middles[at] - 0.5, 0, middles[at] + 0.5, heights[at], border = "white", lty = 2)
+    }
   }
   invisible(x)
 }

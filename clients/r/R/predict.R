@@ -63,6 +63,7 @@ variable_columns <- function(variable, newdata) {
 
 model.matrix.lepton_model <- function(object, data, ...) {
   if (missing(data) || is.null(data)) needs_rows()
+  if (inherits(data, "lepton_study")) fail("The sites predict only from a fit of fed_glm(), without standard errors or intervals.")
   if (!is.list(data)) fail("newdata must be a data frame.")
   data <- as.data.frame(data, optional = TRUE)
   design <- object$json[["design"]]
@@ -109,7 +110,10 @@ predict.lepton_model <- function(object, newdata = NULL, type = c("link", "respo
   chkDots(...)
   type <- match.arg(type)
   interval <- match.arg(interval)
-  if (is.null(newdata) && inherits(object, "lepton_glm") && !se.fit && interval == "none") return(prediction_variable(object, type))
+  if (inherits(object, "lepton_glm") && !se.fit && interval == "none") {
+    if (is.null(newdata)) return(prediction_variable(object, type))
+    if (inherits(newdata, "lepton_study")) return(study_prediction(object, newdata, type))
+  }
   if (interval != "none" && !is_linear(object)) fail("interval needs a linear model. Use se.fit = TRUE on the link scale.")
   predicted <- linear_predictor(object, newdata, se.fit || interval != "none")
   if (type == "response") {

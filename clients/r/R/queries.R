@@ -125,9 +125,12 @@ fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights 
                     ref = NULL, meta_analysis = FALSE, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE,
                     impute = 0, auxiliary = NULL, ...) {
   check_other_arguments(...)
+  # With the arguments in the order of glm(), the error should be about the study, and not the family.
+  login_of(study)
   arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, impute, auxiliary,
                                family = family_name(family), link = family_link(family))
   fit <- ask(study, "glm", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
+  if (!missing(robust) && !robust) warn_if_robust(fit)
   with_call(fit, match.call(), quote(lepton::fed_glm))
 }
 
@@ -138,7 +141,15 @@ fed_coxph <- function(study, formula, subset = NULL, weights = NULL, ipw = NULL,
   arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, impute, auxiliary,
                                ties = match.arg(ties))
   fit <- ask(study, "cox", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
+  if (!missing(robust) && !robust) warn_if_robust(fit)
   with_call(fit, match.call(), quote(lepton::fed_coxph))
+}
+
+# Only the sites know whether the weights are whole numbers, so this cannot be checked before the query.
+warn_if_robust <- function(fit) {
+  if (!isTRUE(fit$json[["robust"]])) return()
+  warning("robust = FALSE has no effect here. The standard errors are always robust with ipw, with cluster(), and in a ",
+          "Cox model whose weights are not whole numbers.", call. = FALSE)
 }
 
 # For `update`. The call holds the study itself, since its expression may have a token.

@@ -68,7 +68,8 @@ with_glossary <- function(text) {
   flags <- paste0("--", gsub("_", "-", sub("^contrasts$", "contrast", names(r_names))))
   is_used <- vapply(paste0(flags, "([^a-z-]|$)"), grepl, TRUE, x = text)
   if (!any(is_used)) return(text)
-  forms <- vapply(r_names[is_used], function(name) as_argument(list(argument = name)), "")
+  form_of <- function(name) as_argument(list(argument = name, value = if (name %in% logical_arguments) TRUE))
+  forms <- vapply(r_names[is_used], form_of, "")
   paste0(text, " (For a query in R, ", paste(flags[is_used], "is", forms, collapse = ", and "), ".)")
 }
 

@@ -15,6 +15,8 @@ print.lepton_study <- function(x, ...) {
   print_changes(x)
 }
 
+str.lepton_study <- function(object, ...) print(object)
+
 print_changes <- function(study) {
   if (length(added_names(study))) say("Added columns: ", paste(added_names(study), collapse = ", "))
   if (!is.null(attr(study, "kept"))) say("Rows: ", as_text(attr(study, "kept")))

@@ -19,13 +19,16 @@ numeric_summary <- function(variable) {
   if (is.character(levels) || anyNA(counts)) fail("This variable is categorical, or has hidden counts. Use fed_table1().")
   values <- rep(as.numeric(levels), counts)
   quartiles <- stats::setNames(stats::quantile(values), c("min", "q1", "median", "q3", "max"))
-  c(variable$overall[c("n", "missing")], mean = mean(values), quartiles)
+  c(variable$overall[c("n", "missing")], mean = mean(values), sd = stats::sd(values), quartiles)
 }
 
 summary_value <- function(x, na.rm, value_of) {
   entry <- summaries_of(x)[[1]]
   value <- as.numeric(value_of(entry))
-  if (na.rm || entry$missing == 0) value else value * NA
+  if (na.rm || entry$missing == 0) return(value)
+  # R's own fitted() would omit these rows.
+  if (is_prediction(x$expression)) fail("The rows that the fit did not use have no prediction. To skip them, pass na.rm = TRUE.")
+  value * NA
 }
 
 mean.lepton_variable <- function(x, ..., na.rm = FALSE) {

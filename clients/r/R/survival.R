@@ -94,7 +94,7 @@ summary.lepton_km <- function(object, times = NULL, ...) {
   } else {
     ask_again(object, at = at)$json
   }
-  step_frame(json[["at"]], json$method)
+  structure(step_frame(json[["at"]], json$method), class = c("summary.lepton_km", "data.frame"))
 }
 
 quantile.lepton_km <- function(x, probs = c(0.25, 0.5, 0.75), conf.int = TRUE, ...) {

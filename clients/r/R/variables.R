@@ -16,12 +16,14 @@ operand <- function(x, study) {
     if (is.numeric(x) && isTRUE(x < 0)) return(call("(", as.vector(x)))
     return(if (is.object(x)) as.character(x) else as.vector(x))
   }
-  rows_of <- function(study) list(study$login$url, study$login$rehearsal, study$study, attr(study, "kept"))
+  rows_of <- function(study) list(origin_of(study), attr(study, "kept"))
   if (!identical(rows_of(x$study), rows_of(study))) {
     fail("These variables have different rows. Add them to one study, as in study$p <- p, and then take its subset.")
   }
   x$expression
 }
+
+origin_of <- function(study) list(study$login$url, study$login$rehearsal, study$study)
 
 variable_call <- function(name, ...) {
   study <- Find(is_variable, list(...))$study
@@ -36,6 +38,10 @@ Math.lepton_variable <- function(x, ...) variable_call(.Generic, x, ...)
 
 is.na.lepton_variable <- function(x) variable_call("is.na", x)
 
+anyNA.lepton_variable <- function(x, recursive = FALSE) sum(is.na(x)) > 0
+
+names.lepton_variable <- function(x) NULL
+
 cut.lepton_variable <- function(x, ...) {
   options <- lapply(list(...), unname)
   new_variable(x$study, as.call(c(quote(cut), x$expression, options)))
@@ -49,22 +55,6 @@ print.lepton_variable <- function(x, ...) {
 }
 
 str.lepton_variable <- function(object, ...) print(object)
-
-needs_values <- function(x, ...) {
-  fail("That needs the rows, which stay at their sites. Use the variable in a query, such as fed_table1(), or compute ",
-       "another, as in with(study, factor(stage)).")
-}
-
-`[<-.lepton_variable` <- function(x, ..., value) fail("To change some values of a study's variable, use ifelse().")
-
-# R's own functions are not generic, so these mask them, and pass all other values on.
-ifelse <- function(test, yes, no) {
-  if (is_variable(test)) variable_call("ifelse", test, yes, no) else base::ifelse(test, yes, no)
-}
-
-pmin <- function(...) if (any(vapply(list(...), is_variable, NA))) variable_call("pmin", ...) else base::pmin(...)
-
-pmax <- function(...) if (any(vapply(list(...), is_variable, NA))) variable_call("pmax", ...) else base::pmax(...)
 
 # Expands `study$w`, and the workspace's variables and quoted expressions. As in `glm`, a column comes first.
 with_variables <- function(expression, columns, env, is_term = FALSE) {

@@ -45,7 +45,8 @@ fed_concordance(fit)
   \item{weights}{A column with weights, or an expression of columns, which a variable may hold from \code{quote}. In an
     exact study, any expression can use \code{fitted(fit)} or \code{predict(fit)} of an earlier \code{fed_glm}.}
   \item{ipw}{A propensity model, such as \code{treated ~ age + sex}, for inverse-probability weights.}
-  \item{robust}{Whether to use sandwich standard errors.}
+  \item{robust}{Whether to use sandwich standard errors. They are always used with \code{ipw}, with \code{cluster}, and in a
+    Cox model whose weights are not whole numbers. There, an explicit \code{FALSE} gives a warning.}
   \item{ref}{Reference levels other than the first, such as \code{c(sex = "Male")}.}
   \item{meta_analysis}{Whether to fit the model at each site, and pool the estimates with random effects.
     \code{TRUE} is \code{"DL"}, the method of DerSimonian and Laird, and the other is \code{"REML"}. All methods then
@@ -74,7 +75,8 @@ fed_concordance(fit)
 
   \code{predict(fit, newdata, type, se.fit)} and \code{model.matrix(fit, newdata)} run on your computer. A linear model also
   takes \code{interval} and \code{level}. A Cox model has the types \code{"lp"} and \code{"risk"}, which are not centred, as with
-  \code{reference = "zero"}.
+  \code{reference = "zero"}. If a fit of \code{fed_glm} excluded no rows, \code{newdata} can be its study, which gives a
+  \link[=variables]{variable}.
 
   \code{anova(fit)} asks another query for sequential tests.
   \code{anova(smaller, larger)} compares nested fits of the same rows. \code{drop1(fit)} gives a Wald test and a

@@ -3,6 +3,11 @@
 \alias{ifelse}
 \alias{pmin}
 \alias{pmax}
+\alias{qlogis}
+\alias{plogis}
+\alias{sd}
+\alias{var}
+\alias{complete.cases}
 \title{Add Columns and Choose Rows}
 \description{
   In an exact study, \code{study$age}, \code{fitted(fit)} and \code{predict(fit)} are variables that the sites compute.
@@ -13,16 +18,28 @@
 ifelse(test, yes, no)
 pmin(\dots)
 pmax(\dots)
+qlogis(p, \dots)
+plogis(q, \dots)
+sd(x, na.rm = FALSE)
+var(x, y = NULL, na.rm = FALSE, use)
+complete.cases(\dots)
 }
 \arguments{
-  \item{test, yes, no, \dots}{Variables of one study, or single values. Without a variable, R's own function is called.}
+  \item{test, yes, no, p, q, x, \dots}{Variables of one study, or single values. Without a variable, R's own function is called.}
+  \item{na.rm}{Whether to skip missing values.}
+  \item{y, use}{Only for R's own \code{var}.}
 }
 \details{
-  \code{summary}, \code{mean}, \code{weighted.mean}, \code{median}, \code{quantile}, \code{sum}, \code{min}, \code{max}
-  and \code{range} of a variable each ask one query, and return numbers. If you use such a number in a later query, every
+  \code{summary}, \code{mean}, \code{weighted.mean}, \code{median}, \code{quantile}, \code{sum}, \code{min}, \code{max},
+  \code{range}, \code{sd}, \code{var} and \code{anyNA} of a variable each ask one query, and return numbers. If you use such a number in a later query, every
   member can read it.
+
+  \code{names}, \code{colnames}, \code{length} and \code{ncol} of a study describe its columns. Functions that need the rows,
+  such as \code{na.omit}, \code{head} and \code{nrow}, stop with an error that names an alternative. \code{dim} is \code{NA}.
+  \code{class}, \code{is.factor}, \code{is.character} and \code{is.logical} describe the object in your session, and not the
+  sites' values. \code{\link{columns}} lists the types.
 
   \code{study$login}, \code{study$study}, \code{study$user} and \code{study$org} describe the connection. For a column
   with one of these names, use \code{with}.
 }
-\value{A variable, or the result of R's own function.}
+\value{A variable, a number, or the result of R's own function.}

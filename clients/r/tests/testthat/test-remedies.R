@@ -31,5 +31,6 @@ test_that("an event's level is shown as part of the formula", {
 
 test_that("options in plain text are explained, and not rewritten", {
   expect_equal(with_glossary("Use --where."), "Use --where. (For a query in R, --where is `subset`.)")
+  expect_match(with_glossary("Add --robust."), "--robust is robust = TRUE", fixed = TRUE)
   expect_equal(with_glossary("Use --bytes."), "Use --bytes.")
 })

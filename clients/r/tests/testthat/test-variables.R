@@ -7,9 +7,10 @@ test_that("a variable's text computes what R does", {
     limits <- c(40, 80)
     d$x <- ifelse(d$arm == 1, 1 - (d$age - 2), (-2)^d$arm) * (!is.na(d$age)) + 1
     d[["x"]] <- pmax(d$x, -50) / log(d$age, 2)
-    transform(d, y = (x + 1)^2 - pmin(age, limits[2]) * qlogis(age / 100))$y
+    d$x <- d$x / plogis(d$arm - 2) + qlogis(0.5 - d$age / 200) * complete.cases(d$age, d$arm)
+    transform(d, y = (x + 1)^2 - pmin(age, limits[2]) * qlogis(age / 100) / plogis(1 - arm))$y
   }
-  expect_equal(eval(str2lang(as_text(derive(study)$expression)), rows), derive(rows))
+  expect_equal(c(eval(str2lang(as_text(derive(study)$expression)), rows)), derive(rows))
 })
 
 test_that("a query gets the added columns and the subset", {
@@ -32,9 +33,41 @@ test_that("what would differ from a data frame is refused", {
   expect_error(study$age + rows$age, "single values")
   expect_error(study$age[study$arm == 1] + study$age, "different rows")
   expect_error(study$agee, "no column agee")
-  expect_identical(nrow(study), NA_integer_)
+  expect_identical(dim(study), c(NA_integer_, NA_integer_))
   expect_output(str(list(study, study$age)), "Computed at the sites")
   expect_error(subset(study, !duplicated(age)), "whole study")
   expect_error(site_arguments(transform(study, x = -age), list(formula = "arm ~ .")), "List the terms")
-  for (f in list(length, factor, table, sd, as.numeric, function(x) x %in% 1)) expect_error(f(study$age))
+  for (f in list(length, factor, table, stats::sd, as.numeric, function(x) x %in% 1)) expect_error(f(study$age))
+})
+
+test_that("a study has the shape of its columns", {
+  for (f in list(names, colnames, length, ncol, seq_along, function(d) names(d$age))) {
+    expect_identical(f(transform(study, old = age > 65)), f(transform(rows, old = age > 65)))
+  }
+})
+
+test_that("base R does not compute on what stands for the rows", {
+  both <- list(
+    na.omit, na.exclude, nrow, NROW, head, tail, unique, duplicated, rev, sort, order, unlist, c, t, hist, plot, as.matrix,
+    data.frame, function(x) cbind(1, x), function(x) merge(x, rows), function(x) split(x, 1), function(x) lapply(x, class),
+    function(x) sapply(x, class), function(x) x[[1]], function(x) x[1:2], function(x) rep(x, 2)
+  )
+  of_study <- list(is.na, anyNA, summary, complete.cases, max, function(d) d[c("age", "arm")], function(d) d == 1,
+                   function(d) within(d, x <- 1), function(d) `names<-`(d, c("a", "b")))
+  of_variable <- list(levels, nlevels, is.numeric, is.finite, stats::density, function(x) `levels<-`(x, "a"))
+  for (f in c(both, of_study)) expect_error(f(study), class = "lepton_error")
+  for (f in c(both, of_variable)) expect_error(f(study$age), class = "lepton_error")
+})
+
+test_that("the masks leave other values to R", {
+  gaps <- transform(rows, age = replace(age, 2, NA))
+  expect_identical(var(gaps, use = "complete.obs"), stats::var(gaps, use = "complete.obs"))
+  expect_identical(c(var(gaps$age), var(gaps$age, na.rm = TRUE)), c(NA, stats::var(gaps$age, na.rm = TRUE)))
+  expect_identical(sd(gaps$age, TRUE), stats::sd(gaps$age, TRUE))
+  expect_identical(plogis(1, scale = 2), stats::plogis(1, scale = 2))
+  expect_identical(complete.cases(gaps), stats::complete.cases(gaps))
+})
+
+test_that("an unknown argument lists those of the function that was called", {
+  expect_error(fed_survdiff(study, weights = age), "no argument weights. This function takes: study, formula, subset, cohort")
 })
