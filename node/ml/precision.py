@@ -24,6 +24,10 @@ CLIPPED_CODE: Final = "update-clipped"
 POWER_OF_TWO_MAX: Final = 2**19
 """The largest one that `max_update` can be."""
 TENSORS_NAMED_MAX: Final = 3
+_ERROR_SHARE_MAX: Final = 0.25
+"""A tensor's change is drowned if the rounding error is more than this share of it."""
+_DROWNED_SHARE_MAX: Final = 0.1
+"""A few drowned values are normal, such as those of a bias before a normalization layer."""
 _BLOCK_VALUES: Final = 1 << 18
 
 
@@ -89,6 +93,15 @@ def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tup
 def range_warnings(report: Sequence[TensorPrecision], limit: float, *, is_first_round: bool) -> list[str]:
     """Warn of clipping in a job that is neither secure nor private, where `max_update` widens only the first range."""
     return _clipping(report, f"the round's range of ±{limit:g}", is_adjustable=is_first_round)
+
+
+def is_drowned(changed: NDArray[np.float64], squares: NDArray[np.float64], error_squares: NDArray[np.float64]) -> bool:
+    """Whether rounding drowns much of an update.
+
+    For each tensor, the arrays have the number of changed values, and the sums of the squared changes and errors.
+    """
+    drowned = error_squares > _ERROR_SHARE_MAX**2 * squares
+    return bool(changed[drowned].sum() > _DROWNED_SHARE_MAX * changed.sum())
 
 
 def power_of_two_above(value: float) -> float:

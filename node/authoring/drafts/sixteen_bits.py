@@ -5,6 +5,7 @@ import sys
 from dataclasses import dataclass
 from typing import Final
 
+import numpy as np
 import safetensors
 
 from node.authoring.files.protection_tables import MAX_UPDATE
@@ -12,7 +13,7 @@ from node.learning.script.environment import ScriptError
 from node.learning.script.process import ScriptProcess
 from node.ledger.contracts.training.aggregation import SIXTEEN_BITS_SINCE
 from node.ml.normalization import STATISTICS_SCALE
-from node.ml.precision import power_of_two_above
+from node.ml.precision import is_drowned, power_of_two_above
 
 FULL_WIDTH_VALUES_MAX: Final = 2_500_000
 """10 MB in float32."""
@@ -38,18 +39,13 @@ class SixteenBits:
 
     peak: float | None = None
     """The largest change of a value in a trial round, if there was a usable one."""
-    rms: float = math.inf
-    """The root mean square of that round's changes, without the values that did not change."""
+    is_too_coarse: bool = False
+    """Whether 16 bits would have drowned that round's update, so that the job keeps its full width."""
 
     @property
     def max_update(self) -> float:
         """The limit for each value's change in a round."""
         return MAX_UPDATE if self.peak is None else power_of_two_above(max(HEADROOM * self.peak, MAX_UPDATE_MIN))
-
-    @property
-    def is_too_coarse(self) -> bool:
-        """Whether the noise of 16 bits would exceed the update, as when a few values change far more than most."""
-        return NOISE_SHARE * self.max_update > self.rms
 
     @property
     def settings(self) -> dict[str, float]:
@@ -62,8 +58,8 @@ class SixteenBits:
         """What the proposer must know about the settings."""
         if self.is_too_coarse:
             width = (
-                "The model is large, but the draft does not have bits = 16, whose rounding noise would exceed the "
-                "typical change in a trial round."
+                "The model is large, but the draft does not have bits = 16, which halves a secure job's traffic: its "
+                "rounding noise would have drowned much of a trial round's update."
             )
         else:
             width = "The model is large, so the draft has bits = 16, which halves a secure job's traffic."
@@ -101,8 +97,8 @@ def try_round(process: ScriptProcess, initial: bytes) -> SixteenBits:
         print(f"lepton: the trial round failed, so max_update has its default. {error}", file=sys.stderr)
         return SixteenBits()
     before, after = load(initial), load(trained)
-    peak = squares = 0.0
-    changed = 0
+    peak = 0.0
+    counts, squares = [], []
     for name, tensor in before.items():
         # Running statistics have their own encoding.
         if not tensor.numel() or name.endswith(("running_mean", "running_var")):
@@ -113,6 +109,10 @@ def try_round(process: ScriptProcess, initial: bytes) -> SixteenBits:
         if not changes.isfinite().all():
             return SixteenBits()
         peak = max(peak, float(changes.max()))
-        changed += int(changes.count_nonzero())
-        squares += float(changes.square_().sum())
-    return SixteenBits(peak, math.sqrt(squares / changed)) if changed else SixteenBits()
+        counts.append(float(changes.count_nonzero()))
+        squares.append(float(changes.square_().sum()))
+    if not peak:
+        return SixteenBits()
+    changed = np.array(counts)
+    noise = NOISE_SHARE * SixteenBits(peak).max_update
+    return SixteenBits(peak, is_drowned(changed, np.array(squares), changed * noise**2))

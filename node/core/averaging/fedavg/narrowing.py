@@ -21,15 +21,12 @@ from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.masks import Keystream
 from node.core.averaging.sum.packing import Contribution
 from node.ml import kernels
+from node.ml.precision import is_drowned
 
 _NOISE: Final = NormalDist(0, 0.8)
 """In units of the ring. At 0.6, the parity of a sum of two still showed signs after 10,000 repeats."""
 _SAMPLE_STRIDE: Final = 61
 """The rounding error is estimated from every so many values."""
-_ERROR_SHARE_MAX: Final = 0.25
-"""A tensor's change is drowned if the rounding error is more than this share of it."""
-_DROWNED_SHARE_MAX: Final = 0.1
-"""A few drowned values are normal, such as those of a bias before a normalization layer."""
 _DROWNED: Final = Message.warning(
     "update-drowned",
     "Rounding to 16 bits drowns much of the update in noise, which stays in the model. A tensor's noise halves "
@@ -85,7 +82,6 @@ class Narrowed(Contribution):
 
     def finish(self) -> None:
         # All members add the same error to the mean, so a small weight alone is no reason to warn.
-        share = _ERROR_SHARE_MAX * max(self._scales.mean_weight / self._weight, 1)
-        drowned = self._error_squares > share**2 * self._squares
-        if self._changed[drowned].sum() > _DROWNED_SHARE_MAX * self._changed.sum():
+        allowance = max(self._scales.mean_weight / self._weight, 1)
+        if is_drowned(self._changed, self._squares, self._error_squares / allowance**2):
             self._warn([_DROWNED])

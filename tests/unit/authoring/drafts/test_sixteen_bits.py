@@ -39,7 +39,7 @@ def test_max_update_is_a_power_of_two_with_headroom(peak, limit):
 
 @pytest.mark.parametrize(
     ("rest", "settings"),
-    [(0.0, {"bits": 16, "max_update": 32}), (0.01, {"bits": 16, "max_update": 32}), (1e-4, {"max_update": 32})],
+    [(0.0, {"bits": 16, "max_update": 32}), (0.01, {"bits": 16, "max_update": 32}), (0.004, {"max_update": 32})],
 )
 def test_an_update_that_16_bits_would_drown_keeps_its_full_width(rest, settings):
     trained = torch.full((1_000_000,), rest)
