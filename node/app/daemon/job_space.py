@@ -8,6 +8,7 @@ from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.common.units import format_mb
 from node.engine.training.footprint import declared_bytes, footprint
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobState, JobView
 from node.ledger.contracts.training.types import HUGE_MODELS_SINCE
 
@@ -27,7 +28,15 @@ def space_notes(job: JobView, keep: int) -> tuple[str, ...]:
         traffic=_format(needs.round_traffic_bytes),
         total=_format(needs.round_traffic_bytes * job.summed_rounds),
     )
-    return (note,)
+    if not JobSpec.of(job).claims_start:
+        return (note,)
+    start = Message.note(
+        "job-start-traffic",
+        "Before the first round, {proposer} also sends each other participant the initial model, which has {size}.",
+        proposer=job.proposer,
+        size=_format(declared_bytes(job)),
+    )
+    return note, start
 
 
 def why_no_space(job: JobView, keep: int, folder: Folder) -> str | None:

@@ -86,6 +86,8 @@ async def test_an_approver_sees_the_disk_space_and_traffic(world, tmp_path, monk
     assert approvals.notes(world.job) == (
         "This job needs about 55 GB of disk space here. Its traffic in each direction is about 6 GB per round, or "
         "180 GB for all rounds.",
+        f"Before the first round, {world.job.proposer} also sends each other participant the initial model, which "
+        "has 4 GB.",
     )
 
 
