@@ -215,6 +215,19 @@ def test_short_log_gets_a_warning(log, train, command, hours, is_short):
     assert ("'<b>'" in output) == (is_short and command == "predict")
 
 
+@pytest.mark.parametrize(("first", "last", "is_noted"), [(1, 20, False), (40, 88, True), (40, 89, False)])
+def test_extract_shorter_than_a_drift_gets_a_note(train, first, last, is_noted):
+    rows = [{"time": at, "x": at % 7, "y": at} for at in range(1, 100)]
+    history = {"step": 1, "features": [{"columns": ["x"], "drift": [[5, 50]]}]}
+    train(rows, 1, columns=[COUNTER, {"kind": "numeric", "name": "x"}], group=None, horizon=None, history=history)
+    write(rows[first - 1 : last])
+
+    output = " ".join(run("model", "predict", *MODEL).output.split())
+
+    assert ("up to 49 earlier, but the log is shorter. If it is an extract" in output) == is_noted
+    assert "too short" not in output
+
+
 @pytest.mark.parametrize(
     "command",
     [

@@ -1,7 +1,7 @@
 """Selects the period of a log that is scored, and checks that enough history precedes it."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 import numpy as np
@@ -58,29 +58,44 @@ def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str, *,
     if recipe.history is None:
         return
     step = recipe.history.step
-    reach = _reach(recipe, step)
     timeline = times_of(rows)
     first = timeline.part(group_ends(timeline)[0])
-    complete_from = Clock.of(recipe, rows.read_as).advance(first, step, reach / length_of(step)).times
-    if recipe.horizon is None and not timeline.is_dates:
-        # A counter that starts at 0 or 1, such as a machine's age, has no earlier rows to add.
-        complete_from[first.times <= length_of(step)] = -np.inf
     used = timeline.part(selected[timeline.is_placed[selected]])
-    is_early = used.times < complete_from[np.searchsorted(first.groups, used.groups)]
-    if not reach or not is_early.any():
-        return
-    span = span_of(reach, kind_of(step))
-    needs = f"the model's features look back {span} in column {recipe.time}"
-    if len(short := np.setdiff1d(used.groups, used.groups[~is_early])):
-        where = in_groups(recipe, used, short, shows_ids=shows_ids)
-        yield Message.warning(
-            "log-too-short",
-            "the log is too short{where}: {needs}. Predictions may be poor; add earlier rows if there are any",
-            where=where,
-            needs=needs,
+    clock = Clock.of(recipe, rows.read_as)
+
+    def lack_history(reach: float) -> tuple[Mask, Indices]:
+        """Which rows have less history than that, and the groups in which all do."""
+        complete_from = clock.advance(first, step, reach / length_of(step)).times
+        if recipe.horizon is None and not timeline.is_dates:
+            # A counter that starts at 0 or 1, such as a machine's age, has no earlier rows to add.
+            complete_from[first.times <= length_of(step)] = -np.inf
+        is_early = used.times < complete_from[np.searchsorted(first.groups, used.groups)]
+        return is_early, np.setdiff1d(used.groups, used.groups[~is_early])
+
+    # A drift's long window stands for all earlier rows, and a young machine has few.
+    reach = _reach(recipe, step, min)
+    if reach:
+        is_early, short = lack_history(reach)
+        needs = f"the model's features look back {span_of(reach, kind_of(step))} in column {recipe.time}"
+        if len(short):
+            yield Message.warning(
+                "log-too-short",
+                "the log is too short{where}: {needs}. Predictions may be poor; add earlier rows if there are any",
+                where=in_groups(recipe, used, short, shows_ids=shows_ids),
+                needs=needs,
+            )
+        elif is_early.any():
+            count = f"{is_early.sum():,} of {len(selected):,}"
+            yield f"the earliest {count} rows lack some history, because {needs}; {advice}"
+
+    # An extract looks like the whole log of a young machine, so only the user can tell them apart.
+    drift_reach = _reach(recipe, step, max)
+    if drift_reach > reach and len(young := lack_history(drift_reach)[1]):
+        yield (
+            f"the model compares recent values with all those up to {span_of(drift_reach, kind_of(step))} earlier, "
+            f"but the log is shorter{in_groups(recipe, used, young, shows_ids=shows_ids)}. "
+            "If it is an extract, even the latest predictions may be wrong; pass the whole log"
         )
-    else:
-        yield f"the earliest {is_early.sum():,} of {len(selected):,} rows lack some history, because {needs}; {advice}"
 
 
 def in_groups(recipe: Recipe, timeline: Timeline, groups: Indices, *, shows_ids: bool) -> str:
@@ -98,13 +113,12 @@ def in_groups(recipe: Recipe, timeline: Timeline, groups: Indices, *, shows_ids:
     return f"{count} ({', '.join(names)}{more})"
 
 
-def _reach(recipe: Recipe, step: Span) -> float:
-    """The age of the oldest row that an input needs."""
+def _reach(recipe: Recipe, step: Span, choose: Callable[[list[float]], float]) -> float:
+    """The age of the oldest row that an input reads. `choose` picks one of the two windows of a drift."""
     horizon = 0 if recipe.horizon is None else length_of(recipe.horizon)
     ages = [horizon if recipe.measured else 0]
     for feature in recipe.derived:
-        # A drift's long window stands for all earlier rows, however few there are.
-        length = min(map(length_of, feature.spans), default=length_of(step))
+        length = choose([length_of(span) for span in feature.spans or [step]])
         delay = 0 if feature.source in recipe.known else horizon
         ages.append(length if feature.summary == "lag" else delay + length - length_of(step))
     return max(ages)
