@@ -79,6 +79,10 @@ class Node:
         """Whether it has a call to one of these functions at any depth."""
         return self.is_call(*names) or any(operand.calls(*names) for operand in self.operands)
 
+    def contains(self, part: "Node") -> bool:
+        """Whether it is `part`, or has it at any depth."""
+        return self == part or any(operand.contains(part) for operand in self.operands)
+
     def is_call(self, *names: str) -> bool:
         return self.kind == "call" and self.name in names
 

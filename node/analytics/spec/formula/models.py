@@ -6,6 +6,7 @@ from typing import TypeVar, cast, get_args
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.bases import spline_knots
 from node.analytics.spec.derived import with_expressions
+from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.families.catalog import BINOMIAL, family_named
 from node.analytics.spec.formula.checks import check_event_level, check_model, check_terms, trials_of
 from node.analytics.spec.formula.levels import declared_levels, declared_spelling
@@ -139,7 +140,22 @@ def with_options(query: _Model, plan: Plan, *, ipw: str | None = None, **options
         query = _weighted(query, plan, str(weights))
     query = query.model_validate({**dict(query), **options, "ipw": propensity})
     check_model(query, plan)
+    if isinstance(query, Glm) and query.risks in query.expressions:
+        _check_stands_alone(query.risks, query)
     return query
+
+
+def _check_stands_alone(text: str, query: Glm) -> None:
+    """Adjusted risks set an expression's own column, so a term that repeats the expression would keep its values."""
+    part = parse_expression(text)
+    while part.is_call("", "I"):
+        (part,) = part.operands
+    for name in (variable.column for variable in query.variables):
+        if name != text and name in query.expressions and parse_expression(name).contains(part):
+            raise AnalyticsError(
+                f"{name} is computed from {text}, so it cannot be held fixed. Write an interaction as a * b, "
+                "outside I()."
+            )
 
 
 def _weighted(query: _Model, plan: Plan, weights: str) -> _Model:

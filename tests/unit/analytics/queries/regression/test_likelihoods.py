@@ -117,6 +117,12 @@ def test_random_terms_are_split_off_the_formula(formula, expanded):
         ("glm", "score ~ arm", {"risks": "arm"}, "need --family binomial"),
         ("glm", "ill ~ age", {"family": "binomial", "risks": "age"}, "categorical column"),
         ("glm", "ill ~ arm + I(arm == 'a'):age", {"family": "binomial", "risks": "arm"}, "computed from arm"),
+        (
+            "glm",
+            "ill ~ I(age > 50) + I((age > 50) * dose)",
+            {"family": "binomial", "risks": "I(age > 50)"},
+            "held fixed",
+        ),
         ("glm", "ill ~ age", {"family": "binomial", "auc": True, "weights": "share"}, "every row once"),
     ],
 )
