@@ -90,7 +90,7 @@ test_that("weighted curves are those of survfit", {
   for (key in c("time", "n.risk", "n.event", "n.censor", "surv", "lower", "upper")) expect_same(curves[[key]], oracle[[key]])
   parts <- function(at) list(at$surv, at$std.err, at$lower, at$upper)
   expect_same(parts(summary(curves, times = 1826)), parts(summary(oracle, times = 1826)))
-  expect_error(summary(curves)$table, "quantile")
+  expect_error(summary(curves)$table, "rmean")
   expect_error(curves$cumhaz, "tidy")
   expect_same(quantile(curves, 0.25), quantile(oracle, 0.25))
 })

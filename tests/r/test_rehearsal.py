@@ -52,7 +52,41 @@ expect_error(fed_zph(fit, transform = "km"), "needs transform")
 curves <- fed_survfit(study, Surv(time, status) ~ sex)
 parts <- c("time", "n.risk", "surv")
 expect_equal(unclass(curves)[parts], unclass(survfit(Surv(time, status) ~ sex, rows))[parts])
-expect_warning(capture.output(print(curves, rmean = 100)), "disregarded")
+expect_output(print(curves, rmean = 100), "se(rmean)", fixed = TRUE)
+rows$share <- rows$age / 70
+study$share <- study$age / 70
+means <- function(curves) unname(summary(curves, rmean = 365)$table)
+for (model in c(Surv(time, status) ~ sex, Surv(time, status) ~ 1, Surv(age, age + time, status) ~ sex)) {
+  expect_equal(means(fed_survfit(study, model)), means(survfit(model, rows)))
+}
+weighted <- fed_survfit(study, Surv(time, status) ~ sex, weights = share)
+expected <- survfit(Surv(time, status) ~ sex, rows, weights = share)
+expect_equal(means(weighted), means(expected), tolerance = 1e-6)
+""",
+    "added": """
+prepared <- function(d) {
+  d$treated <- as.integer(d$dose == 50)
+  d$`in years` <- as.numeric(d$time) / 365
+  d$old <- d$age > 60
+  d$decade <- with(d, (age - median(age)) / 10 + 6)
+  d
+}
+study <- prepared(study)
+rows <- prepared(rows)
+new <- data.frame(treated = 0:1, dose = 0, old = c(TRUE, FALSE), decade = 6:7, `in years` = 1:2, check.names = FALSE)
+for (model in c(status ~ treated + old + I(treated * decade) + offset(log(`in years`)),
+                status ~ factor(treated) + poly(decade, 2) + `in years` + log(`in years`))) {
+  expect_equal(predict(fed_glm(study, model, poisson), new), predict(glm(model, poisson, rows), new), tolerance = 1e-5)
+}
+expect_error(predict(fed_glm(study, time ~ scale(decade)), new), "as a column")
+
+expect_error(fed_risks(fed_glm(study, status ~ treated + I(treated * age), binomial), treated), "held fixed")
+expected <- glm(status ~ treated * age, binomial, rows)
+risks <- sapply(0:1, function(level) mean(predict(expected, transform(rows, treated = level), "response")))
+fit <- fed_glm(study, status ~ treated * age, binomial)
+expect_equal(fed_risks(fit, treated)$estimate[1:2], risks, tolerance = 1e-6)
+
+expect_error(fitted(suppressWarnings(fed_glm(study, status ~ I(status * dose > 0), binomial))), "separation")
 """,
     "linear": """
 fit <- fed_glm(study, time ~ age + sex)

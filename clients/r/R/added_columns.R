@@ -130,16 +130,17 @@ site_arguments <- function(study, arguments) {
   list(arguments = arguments, labels = vapply(attr(study, "added")[used], function(each) with_12_digits(as_text(marked(each))), ""))
 }
 
-# `predict` evaluates the design's expressions, so those stay.
+# A result with the added columns' names in place of their expressions. The design keeps the sites' own.
 with_names <- function(value, labels) {
   if (!length(labels)) return(value)
   if (is.list(value)) {
-    is_shown <- !rlang::names2(value) %in% c("expression", "exposure")
+    is_shown <- rlang::names2(value) != "expression"
     value[is_shown] <- lapply(value[is_shown], with_names, labels)
   } else if (is_string(value) && grepl("I(", value, fixed = TRUE)) {
     for (name in names(sort(-nchar(labels)))) {
       rounded <- with_12_digits(value)
-      if (grepl(labels[[name]], rounded, fixed = TRUE)) value <- gsub(labels[[name]], name, rounded, fixed = TRUE)
+      written <- if (rounded == labels[[name]]) name else deparse(as.name(name), backtick = TRUE)
+      if (grepl(labels[[name]], rounded, fixed = TRUE)) value <- gsub(labels[[name]], written, rounded, fixed = TRUE)
     }
   }
   value

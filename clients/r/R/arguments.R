@@ -48,5 +48,6 @@ has_value <- function(quosure, allowed) {
 # Every fitting function of R converts its `data` to a data frame, so this answers them all.
 as.data.frame.lepton_study <- function(x, ...) {
   fail("A study's rows stay at their sites. Pass the study as the first argument of fed_glm(), fed_coxph(), fed_survfit(), ",
-       "fed_survdiff(), fed_lmer(), fed_glmer(), fed_polr(), fed_glm_nb() or fed_table1().")
+       "fed_survdiff(), fed_lmer(), fed_glmer(), fed_polr(), fed_glm_nb() or fed_table1(). To compare groups, use ",
+       "fed_table1(tests = TRUE), fed_crosstab() or fed_histogram().")
 }

@@ -31,7 +31,9 @@ step_components <- function() {
     if ("state" %in% names(steps)) fail("With competing risks, the column estimate has each state's cumulative incidence.")
     steps[["estimate"]]
   }
-  own <- list(surv = survival, lower = function(steps) steps[["conf.low"]], upper = function(steps) steps[["conf.high"]])
+  table <- function(steps) attr(steps, "table") %or% fail("For the table, pass rmean to summary(). For the medians, use quantile().")
+  own <- list(surv = survival, table = table, lower = function(steps) steps[["conf.low"]],
+              upper = function(steps) steps[["conf.high"]])
   utils::modifyList(curve_components(), own)
 }
 

@@ -32,6 +32,10 @@ fit_id <- function(fit, name) {
   if (inherits(fit, "lepton_imputed") || is_meta_analysis(fit)) {
     fail("A fit with impute or meta_analysis has no fitted values. Fit the model without that argument.")
   }
+  if (length(fit$json[["diverging"]])) {
+    fail(name, " has no fitted values, because the coefficient of ", fit$json$diverging[[1]], " is infinite (separation). ",
+         "Exclude the rows whose outcome it predicts perfectly, merge levels, or remove the term.")
+  }
   if (!isTRUE(fit$json$converged)) fail(name, " has not converged, so it has no fitted values. print(", name, ") says why.")
   substr(fit$id, 1, 8)
 }

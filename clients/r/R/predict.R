@@ -24,7 +24,7 @@ design_functions <- function() {
 }
 
 design_value <- function(text, newdata) {
-  expression <- str2lang(text)
+  expression <- if (text %in% names(newdata)) as.name(text) else str2lang(text)
   if (has_prediction(expression)) fail("This model uses ", text, ", which only the sites' rows have. Compute with coef(fit).")
   lacking <- setdiff(all.vars(expression), c(names(newdata), "T", "F"))
   if (length(lacking)) fail("newdata needs the column ", lacking[1], ".")
@@ -37,8 +37,20 @@ design_numbers <- function(text, newdata) {
   as.numeric(value)
 }
 
+# As in R, newdata supplies the columns that the formula names. The sites' expression has an added column's sources instead.
+newdata_expression <- function(variable, added) {
+  term <- if (variable$label %in% added) as.name(variable$label) else str2lang(variable$label)
+  if (!any(all.vars(term) %in% added)) return(variable$expression)
+  if (is_call(term, c("ns", "poly"))) term <- match.call(function(x, ...) NULL, term)$x
+  if (any(setdiff(all.names(term), all.vars(term)) %in% c(pooled_summaries, "scale"))) {
+    fail("This model's ", variable$label, " summarizes the sites' rows. Add that term to the study as a column, and fit again.")
+  }
+  deparse1(term, backtick = TRUE, control = "digits17")
+}
+
 # A matrix with a column for each level of a factor or each function of a basis, or else one for the number.
-variable_columns <- function(variable, newdata) {
+variable_columns <- function(variable, newdata, added) {
+  if (length(added)) variable$expression <- newdata_expression(variable, added)
   levels <- unlist(variable[["levels"]])
   if (length(levels)) {
     value <- as.character(design_value(variable$expression, newdata))
@@ -70,7 +82,7 @@ model.matrix.lepton_model <- function(object, data, ...) {
   if (is.null(design)) {
     fail("This result does not describe its design. That needs a study that is not private, and protocol version 5.")
   }
-  variables <- lapply(design$variables, variable_columns, data)
+  variables <- lapply(design$variables, variable_columns, data, added_names(object$study))
   column <- function(described) {
     parts <- lapply(described$parts, function(part) variables[[part$variable + 1]][, part$index + 1])
     Reduce(`*`, parts, rep(1, nrow(data)))

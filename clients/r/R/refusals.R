@@ -27,11 +27,11 @@ refusals <- list(
     refusal(c("dimnames<-", "names<-", "within", "[<-"), "Change a study by adding columns, as in transform(study, old = age > 65).")
   ),
   lepton_variable = c(
-    refusal(c(row_generics, "[[", "as.character", "as.data.frame", "as.Date", "as.double", "as.integer", "as.list", "as.logical",
+    refusal(c(row_generics, "[[", "as.character", "as.data.frame", "as.Date", "as.list", "as.logical",
               "droplevels", "format", "is.finite", "is.infinite", "is.nan", "length", "relevel", "t.test", "wilcox.test"), use_a_query),
     refusal(plot_generics, use_a_histogram),
     refusal(c("na.exclude", "na.fail", "na.omit"), "To skip missing values, write x[!is.na(x)], or pass na.rm = TRUE."),
-    refusal(c("is.numeric", "levels"), rows_stay, "Use the variable in a query, such as fed_table1(). columns(study) lists the ",
+    refusal(c("is.numeric", "levels"), rows_stay, "Use the variable in a query, such as fed_table1() or fed_cor(). columns(study) lists the ",
             "types and levels of the plan's columns."),
     refusal(c("[<-", "[[<-", "levels<-"), "To change some values of a study's variable, use ifelse().")
   ),

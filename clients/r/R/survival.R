@@ -84,8 +84,9 @@ with_curves <- function(fit) {
   fit
 }
 
-summary.lepton_km <- function(object, times = NULL, ...) {
+summary.lepton_km <- function(object, times = NULL, rmean = NULL, ...) {
   chkDots(...)
+  table <- if (!is.null(rmean)) restricted_means(object, rmean)
   at <- as_array(sort(unique(as.double(times))))
   json <- if (is.null(at)) {
     object$json
@@ -94,7 +95,22 @@ summary.lepton_km <- function(object, times = NULL, ...) {
   } else {
     ask_again(object, at = at)$json
   }
-  structure(step_frame(json[["at"]], json$method), class = c("summary.lepton_km", "data.frame"))
+  structure(step_frame(json[["at"]], json$method), class = c("summary.lepton_km", "data.frame"), table = table)
+}
+
+print.lepton_km <- function(x, rmean = NULL, ...) {
+  print.lepton_result(x, ...)
+  if (!is.null(rmean)) print(restricted_means(x, rmean))
+  invisible(x)
+}
+
+# Exact curves have every step, so survival itself can summarize them.
+restricted_means <- function(curves, rmean) {
+  parts <- unclass(curves)[intersect(c("time", "n.risk", "n.event", "n.censor", "surv", "lower", "upper", "strata"), names(curves))]
+  if (is.null(parts$surv)) fail("rmean needs the curves of an exact study, without competing risks.")
+  if (!requireNamespace("survival", quietly = TRUE)) fail('rmean needs the package survival. Run install.packages("survival").')
+  fit <- structure(c(parts, list(n = field(curves$json$groups, "rows"), type = "right", conf.int = 0.95)), class = "survfit")
+  summary(fit, rmean = rmean)$table
 }
 
 quantile.lepton_km <- function(x, probs = c(0.25, 0.5, 0.75), conf.int = TRUE, ...) {

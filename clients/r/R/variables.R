@@ -36,6 +36,10 @@ Ops.lepton_variable <- function(e1, e2) if (missing(e2)) variable_call(.Generic,
 
 Math.lepton_variable <- function(x, ...) variable_call(.Generic, x, ...)
 
+as.double.lepton_variable <- function(x, ...) variable_call("as.numeric", x)
+
+as.integer.lepton_variable <- function(x, ...) variable_call("as.integer", x)
+
 is.na.lepton_variable <- function(x) variable_call("is.na", x)
 
 anyNA.lepton_variable <- function(x, recursive = FALSE) sum(is.na(x)) > 0

@@ -1,6 +1,7 @@
 \name{fed_survfit}
 \alias{fed_survfit}
 \alias{summary.lepton_km}
+\alias{print.lepton_km}
 \alias{plot.lepton_km}
 \alias{quantile.lepton_km}
 \alias{median.lepton_km}
@@ -14,7 +15,8 @@ fed_survfit(study, formula, subset = NULL, competing = FALSE, censor_level = NUL
 fed_survdiff(study, formula, subset = NULL, cohort = NULL,
              spend = NULL, dry_run = FALSE, again = FALSE, \dots)
 \method{quantile}{lepton_km}(x, probs = c(0.25, 0.5, 0.75), conf.int = TRUE, \dots)
-\method{summary}{lepton_km}(object, times = NULL, \dots)
+\method{summary}{lepton_km}(object, times = NULL, rmean = NULL, \dots)
+\method{print}{lepton_km}(x, rmean = NULL, \dots)
 \method{plot}{lepton_km}(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xscale = 1, fun = NULL,
      xlab = NULL, ylab = NULL, xlim = NULL, ylim = 0:1, mark.time = FALSE,
      risk.table = FALSE, \dots)
@@ -39,6 +41,8 @@ fed_survdiff(study, formula, subset = NULL, cohort = NULL,
   \item{censor_level}{With \code{competing}, that level, unless its name says so, as 0 does.}
   \item{object, x}{The result of \code{fed_survfit}.}
   \item{times}{The times at which to state the curves. Except in a private study, this asks another query.}
+  \item{rmean}{In an exact study, the time up to which to state the restricted mean survival time. The summary then has
+    \code{$table}, which \pkg{survival} computes. Its standard error treats weights as frequencies.}
   \item{conf.int}{Whether to draw or return the confidence limits.}
   \item{xscale}{The divisor of the times on the axis, such as 365.25.}
   \item{xlim}{The range of the times, in the unit of the data.}

@@ -11,8 +11,8 @@
 \title{Add Columns and Choose Rows}
 \description{
   In an exact study, \code{study$age}, \code{fitted(fit)} and \code{predict(fit)} are variables that the sites compute.
-  Combine them with operators, mathematical functions, \code{is.na}, \code{cut} and the functions below, and assign the
-  result to a new column. \code{with}, \code{transform} and \code{subset} take any expression that a query does.
+  Combine them with operators, mathematical functions, \code{is.na}, \code{as.numeric}, \code{as.integer}, \code{cut} and the
+  functions below, and assign the result to a new column. \code{with}, \code{transform} and \code{subset} take any expression that a query does.
 }
 \usage{
 ifelse(test, yes, no)
@@ -38,6 +38,8 @@ complete.cases(\dots)
   such as \code{na.omit}, \code{head} and \code{nrow}, stop with an error that names an alternative. \code{dim} is \code{NA}.
   \code{class}, \code{is.factor}, \code{is.character} and \code{is.logical} describe the object in your session, and not the
   sites' values. \code{\link{columns}} lists the types.
+
+  Like \code{subset}, \code{[} drops the rows whose condition is \code{NA}.
 
   \code{study$login}, \code{study$study}, \code{study$user} and \code{study$org} describe the connection. For a column
   with one of these names, use \code{with}.

@@ -37,7 +37,7 @@ test_that("what would differ from a data frame is refused", {
   expect_output(str(list(study, study$age)), "Computed at the sites")
   expect_error(subset(study, !duplicated(age)), "whole study")
   expect_error(site_arguments(transform(study, x = -age), list(formula = "arm ~ .")), "List the terms")
-  for (f in list(length, factor, table, stats::sd, as.numeric, function(x) x %in% 1)) expect_error(f(study$age))
+  for (f in list(length, factor, table, stats::sd, function(x) x %in% 1)) expect_error(f(study$age))
 })
 
 test_that("a study has the shape of its columns", {
