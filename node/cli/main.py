@@ -81,7 +81,8 @@ def options(
     To try it on this machine, run `lepton spawn`. To start a real network, one organisation founds it and invites the
     others:
 
-        north$ lepton init --org north --listen 0.0.0.0:7400 --address HOST:7400
+        north$ lepton init --org north --listen 0.0.0.0:7400 --address HOST:7400 \\
+                   --join-listen 0.0.0.0:7401
         north$ lepton network found --name trio
         north$ lepton run                   # keep the daemon running
         north$ lepton network invite        # prints INVITE
@@ -106,7 +107,7 @@ def options(
         north$ lepton stats table1 age sex --by disease
 
     An **agreement** is terms that members sign, a **contract** is your rules for deciding requests, a **permit** is
-    your own record of an allowed use, and an **approval** is a decision that waits for a second person.
+    your own record of an allowed use, and an **approval** is a decision that waits for a colleague to confirm it.
 
     For details and an example, run `lepton COMMAND --help`.
     """

@@ -23,8 +23,8 @@ class RuleName(StrEnum):
 Scenario = Annotated[
     str,
     typer.Option(
-        help="A built-in scenario (credit, digits, drives, flights, heart or traffic), or a folder with a job.json and "
-        "one data file per organisation, such as north.csv."
+        help="A built-in scenario (credit, digits, drives, flights, heart or traffic), or a folder with a job.toml or "
+        "job.json and one data file per organisation, such as north.csv."
     ),
 ]
 

@@ -261,5 +261,5 @@ def _require_weight(scoring: Scoring, cover: float, mean_weight: float) -> None:
     if cover < 2 * scoring.child_weight:
         raise LearnerError(
             f"No split is possible: the Hessians of all training rows sum to {cover:.3g}, but each of two leaves needs "
-            f"min_child_weight = {scoring.child_weight:g}. Lower min_child_weight, or add rows."
+            f"min_child_weight = {scoring.child_weight:g}. Lower min_child_weight under [recipe.model], or add rows."
         )
