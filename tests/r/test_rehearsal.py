@@ -86,6 +86,15 @@ risks <- sapply(0:1, function(level) mean(predict(expected, transform(rows, trea
 fit <- fed_glm(study, status ~ treated * age, binomial)
 expect_equal(fed_risks(fit, treated)$estimate[1:2], risks, tolerance = 1e-6)
 
+young <- function(d) subset(d, age < median(age))
+model <- time ~ splines::ns(age, df = 2) + scale(wt.loss)
+fit <- suppressWarnings(fed_glm(young(study), model))
+expect_equal(predict(fit, rows[2:6, ]), predict(lm(model, young(rows)), rows[2:6, ]), tolerance = 1e-6)
+expect_equal(names(coef(fit))[4], "scale(wt.loss)")
+spread <- function(d) with(d, (mean(age[treated == 1]) - mean(age[treated == 0])) / IQR(age))
+expect_equal(spread(study), spread(rows))
+expect_error(sandwich::sandwich(fit), "robust = TRUE")
+
 expect_error(fitted(suppressWarnings(fed_glm(study, status ~ I(status * dose > 0), binomial))), "separation")
 """,
     "linear": """

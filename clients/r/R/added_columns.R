@@ -31,7 +31,8 @@ add_column <- function(x, name, value) {
   if (!is_string(name) || !nzchar(name)) fail("Name the new column, as in transform(study, old = age > 65).")
   if (name %in% connection_fields && !is_variable(value)) return(`class<-`(`[[<-`(unclass(x), name, value), class(x)))
   if (name %in% c(connection_fields, setdiff(column_names(x), added_names(x)))) {
-    fail("You cannot change the study's own ", name, ". Give the new column another name.")
+    fail("You cannot change the study's own ", name, ". Give the new column another name, or use fed_risks() for the risks ",
+         "under each treatment.")
   }
   if (!is.null(value) && !is_variable(value)) fail(name, " must be computed from the study's columns, as in study$age / 10.")
   added <- as.list(attr(x, "added"))
@@ -50,10 +51,18 @@ variable_of <- function(study, expression, env) {
 with.lepton_study <- function(data, expr, ...) {
   expression <- substitute(expr)
   env <- parent.frame()
-  if (!is_call(expression, c(pooled_summaries, "sum", "summary", "weighted.mean"))) return(variable_of(data, expression, env))
-  # A summary gives a number, as it does outside with().
   used <- intersect(all.vars(expression), column_names(data))
+  if (!is_summary(expression, used)) return(variable_of(data, expression, env))
+  # A summary gives a number, as it does outside with().
   eval(expression, sapply(used, function(name) variable_of(data, as.name(name), env), simplify = FALSE), env)
+}
+
+# Whether it is a summary, or reads the rows only through summaries.
+is_summary <- function(expression, columns) {
+  if (is_call(expression, c(pooled_summaries, "sum", "summary", "var", "weighted.mean"))) return(TRUE)
+  if (!is.call(expression) || is_prediction(expression)) return(FALSE)
+  reading <- Filter(function(operand) reads_rows(operand, columns), as.list(expression)[-1])
+  length(reading) > 0 && all(vapply(reading, is_summary, NA, columns))
 }
 
 transform.lepton_study <- function(`_data`, ...) {
@@ -100,10 +109,10 @@ with_added <- function(expression, study, mark = identity) {
   kept <- attr(study, "kept")
   if (is.null(kept)) return(expression)
   if (is_call(expression, "duplicated")) needs_whole_study()
-  # The sites summarize all rows, but R would see only those of the subset.
+  # The sites summarize all rows, but R would see only those of the subset. `without_masks` recognizes the (NA).
   has_knots <- all(c("knots", "Boundary.knots") %in% names(expression))
   if (is_call(expression, c(pooled_summaries, "scale", "poly", "ns")) && !has_knots) {
-    expression[[2]] <- call("ifelse", kept, expression[[2]], NA)
+    expression[[2]] <- call("ifelse", kept, expression[[2]], quote((NA)))
   }
   expression
 }
@@ -144,6 +153,17 @@ with_names <- function(value, labels) {
     }
   }
   value
+}
+
+# A result without the masks that `with_added` put on a subset's summaries and knots. New rows may lie outside the subset.
+without_masks <- function(result) {
+  argument <- r"--((?:"[^"]*"|'[^']*'|`[^`]*`|[^(),"'`]|\((?:(?1)|,)*+\))++)--"
+  mask <- sprintf("ifelse\\((%s), ((?1)), \\(NA\\)\\)", argument)
+  unmasked <- function(text) {
+    shorter <- gsub(mask, "\\2", text, perl = TRUE)
+    if (identical(shorter, text)) text else unmasked(shorter)
+  }
+  rapply(result, unmasked, "character", how = "replace")
 }
 
 # R and the server write the last digits of a number differently.

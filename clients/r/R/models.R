@@ -92,6 +92,8 @@ vcovHC.lepton_glm <- function(x, type = "HC3", ...) {
   stats::vcov(if (isTRUE(x$json$robust)) x else ask_again(x, robust = TRUE))
 }
 
+needs_scores <- function(...) fail("The rows' scores stay at their sites. Fit the model with robust = TRUE, and use vcov().")
+
 require_wald <- function(method) {
   if (!identical(method, "Wald")) fail('The intervals are Wald\'s. Omit method, or pass "Wald".')
 }

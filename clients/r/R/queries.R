@@ -19,7 +19,9 @@ send <- function(study, kind, arguments) {
   sent <- site_arguments(study, arguments)
   # With no wait, the query's id arrives at once, and an interruption can name it.
   reply <- call_api(login_of(study), paste0("stats.", kind), c(sent$arguments, wait_s = 0))
-  new_result(study, with_names(reply, sent$labels), list(kind = kind, arguments = arguments))
+  reply <- with_names(reply, sent$labels)
+  if (!is.null(attr(study, "kept"))) reply <- without_masks(reply)
+  new_result(study, reply, list(kind = kind, arguments = arguments))
 }
 
 # The same query with further options, unless the result already has them.

@@ -64,8 +64,8 @@ summary.lepton_variable <- function(object, ...) {
 }
 
 # Table 1 has only quartiles, but any quantile is the maximum of the variable once it is truncated there.
-quantile.lepton_variable <- function(x, probs = seq(0, 1, 0.25), na.rm = FALSE, names = TRUE, ...) {
-  if (...length()) fail("quantile() of a study's variable takes only probs, na.rm and names.")
+quantile.lepton_variable <- function(x, probs = seq(0, 1, 0.25), na.rm = FALSE, names = TRUE, type = 7, ...) {
+  if (...length() || type != 7) fail("quantile() of a study's variable takes only probs, na.rm and names.")
   labels <- names(stats::quantile(0, probs, names = names))
   kept <- attr(x$study, "kept")
   values <- if (is.null(kept)) x else ifelse(new_variable(x$study, kept), x, NA)

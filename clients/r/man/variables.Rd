@@ -31,7 +31,8 @@ complete.cases(\dots)
 }
 \details{
   \code{summary}, \code{mean}, \code{weighted.mean}, \code{median}, \code{quantile}, \code{sum}, \code{min}, \code{max},
-  \code{range}, \code{sd}, \code{var} and \code{anyNA} of a variable each ask one query, and return numbers. If you use such a number in a later query, every
+  \code{range}, \code{IQR}, \code{sd}, \code{var} and \code{anyNA} of a variable each ask one query, and return numbers, also within
+  \code{with}. If you use such a number in a later query, every
   member can read it.
 
   \code{names}, \code{colnames}, \code{length} and \code{ncol} of a study describe its columns. Functions that need the rows,

@@ -16,8 +16,13 @@ test_that("a variable's text computes what R does", {
 test_that("a query gets the added columns and the subset", {
   study$centred <- with(study, age - mean(age))
   sent <- site_arguments(subset(study, arm == 1), list(formula = "centred ~ scale(age)", where = list("age is missing")))
-  expect_equal(sent$arguments$formula, "I(age - mean(age)) ~ scale(ifelse(arm == 1, age, NA))")
+  expect_equal(sent$arguments$formula, "I(age - mean(age)) ~ scale(ifelse(arm == 1, age, (NA)))")
   expect_equal(sent$arguments$where, list("arm == 1", "age is missing"))
+})
+
+test_that("a result loses the masks of a subset, but not the user's own ifelse", {
+  masked <- 'ns(ifelse(band == "[0,50)" & x > min(ifelse(a, x, (NA))), ifelse(a, pmin(x, 2), NA), (NA)), df = 2)1'
+  expect_identical(without_masks(list(list(masked, NULL, 1))), list(list("ns(ifelse(a, pmin(x, 2), NA), df = 2)1", NULL, 1)))
 })
 
 test_that("quoted expressions nest, and stay one term", {

@@ -32,6 +32,7 @@ _REMEDIES: Final = {
     "=": "To compare, write ==.",
     "<-": "To compare with a negative number, write < -.",
     "in": "Write x %in% c(1, 2).",
+    "[": "In place of x[condition], write ifelse(condition, x, NA).",
     "and": "Write &.",
     "or": "Write |.",
     "`": "Close the name with another backtick.",
