@@ -224,7 +224,7 @@ def test_extract_shorter_than_a_drift_gets_a_note(train, first, last, is_noted):
 
     output = " ".join(run("model", "predict", *MODEL).output.split())
 
-    assert ("up to 49 earlier, but the log is shorter. If it is an extract" in output) == is_noted
+    assert ("their mean over 50, but the log is shorter. If it is an extract" in output) == is_noted
     assert "too short" not in output
 
 
@@ -317,7 +317,9 @@ def test_future_states_its_period_and_doubtful_groups(log, train):
     stale = notes_on([row for row in log if row["sensor"] != "a" or row["time"] < SINCE], future=True)
     mistyped = notes_on([*log, log[0] | {"sensor": "a", "time": START.replace(year=2042)}], future=True)
 
-    assert notes_on(log, future=True) == "the forecast covers 2024-01-21 00:00:00 to 2024-01-21 02:00:00"
+    extract, period = notes_on(log, future=True).splitlines()
+    assert "their mean over 400d, but the log is shorter in 2 of 2 groups" in extract
+    assert period == "the forecast covers 2024-01-21 00:00:00 to 2024-01-21 02:00:00"
     assert "starts at 2024-01-17 in 1 of 2 groups ('a')" in stale
     assert "2042-01-01 01:00:00 in 1 of 2 groups ('a')" in mistyped
     assert "lack recent lags of y in 1 of 2 groups ('a')" in mistyped

@@ -91,8 +91,9 @@ def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str, *,
     # An extract looks like the whole log of a young machine, so only the user can tell them apart.
     drift_reach = _reach(recipe, step, max)
     if drift_reach > reach and len(young := lack_history(drift_reach)[1]):
+        window = max((span for feature in recipe.derived for span in feature.spans), key=length_of)
         yield (
-            f"the model compares recent values with all those up to {span_of(drift_reach, kind_of(step))} earlier, "
+            f"the model compares recent values with their mean over {window}, "
             f"but the log is shorter{in_groups(recipe, used, young, shows_ids=shows_ids)}. "
             "If it is an extract, even the latest predictions may be wrong; pass the whole log"
         )
