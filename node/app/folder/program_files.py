@@ -48,7 +48,9 @@ def extra_files_of(folder: Folder, settings: Settings, more: Path | None = None)
 
 def private_paths(folder: Folder, settings: Settings) -> list[Path]:
     """What a data folder must not lead to: the member's own state, passphrase and sources. Raises `OSError`."""
-    paths = [path for name in dir(folder) if name != "root" and isinstance(path := getattr(folder, name), Path)]
+    # On Debian 12's Python 3.11.2, reading `__weakref__` of a dataclass with slots raises `TypeError`.
+    names = [name for name in dir(folder) if name != "root" and not name.startswith("__")]
+    paths = [path for name in names if isinstance(path := getattr(folder, name), Path)]
     paths += [folder.root / "keys", folder.root / "logs"]
     # These may be symbolic links to another disk.
     paths += [*folder.root.glob("keys/*"), *folder.vault.glob("*")]
