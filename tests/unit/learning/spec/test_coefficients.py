@@ -51,7 +51,7 @@ def rows(tmp_path):
             "seen": pl.from_epoch(pl.Series(random.randint(10**9, 11 * 10**8, 200))),
         }
     )
-    frame = pl.DataFrame([column.scatter(random.permutation(200)[:20], None) for column in frame])
+    frame = pl.DataFrame([column.scatter(np.sort(random.permutation(200)[:20]), None) for column in frame])
     frame.write_csv(tmp_path / "rows.csv", datetime_format="%F %T")
     return frame
 
