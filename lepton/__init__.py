@@ -7,6 +7,10 @@ from node import __version__
 
 if TYPE_CHECKING:
     from node.api.blocking import connect, local_stats
+    from node.api.simulation.client import simulate
+    from node.api.simulation.rehearsal import rehearse
+    from node.api.simulation.request import SimulationError
+    from node.api.simulation.result import Simulation
     from node.learning.script.batching import batches
     from node.learning.script.environment import ScriptError, data_path, is_evaluation, total_rounds
     from node.learning.script.lightning import LightningCallback as LightningCallback
@@ -15,10 +19,6 @@ if TYPE_CHECKING:
     from node.learning.script.sums import load_sums, same
     from node.learning.script.sums import sum as sum
     from node.learning.script.trainer import TrainerCallback as TrainerCallback
-    from node.simulation.client import simulate
-    from node.simulation.rehearsal import rehearse
-    from node.simulation.request import SimulationError
-    from node.simulation.result import Simulation
 
 _MODULES: Final[dict[str, str]] = {
     "LightningCallback": "node.learning.script.lightning",
@@ -26,18 +26,18 @@ _MODULES: Final[dict[str, str]] = {
     "Round": "node.learning.script.loop",
     "ScriptError": "node.learning.script.environment",
     "batches": "node.learning.script.batching",
-    "Simulation": "node.simulation.result",
-    "SimulationError": "node.simulation.request",
+    "Simulation": "node.api.simulation.result",
+    "SimulationError": "node.api.simulation.request",
     "connect": "node.api.blocking",
     "data_path": "node.learning.script.environment",
     "is_evaluation": "node.learning.script.environment",
     "load_sums": "node.learning.script.sums",
     "local_stats": "node.api.blocking",
     "private": "node.learning.script.private_loop",
-    "rehearse": "node.simulation.rehearsal",
+    "rehearse": "node.api.simulation.rehearsal",
     "rounds": "node.learning.script.loop",
     "same": "node.learning.script.sums",
-    "simulate": "node.simulation.client",
+    "simulate": "node.api.simulation.client",
     "sum": "node.learning.script.sums",
     "total_rounds": "node.learning.script.environment",
 }

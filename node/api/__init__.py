@@ -19,7 +19,7 @@ from node.api.member import Member
 from node.api.session import Question, Review
 from node.base.ownership import whose
 from node.edge.databases import DatabaseError
-from node.operator import (
+from node.edge.rpc import (
     LISTED_MAX,
     BlockOutcome,
     DaemonRefused,

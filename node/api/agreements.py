@@ -13,13 +13,13 @@ from node.api.oversight.comments import commenting
 from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Agreement
-from node.authoring.files.checks.data import agreement_problems
+from node.app.authoring.files.checks.data import agreement_problems
+from node.app.text.agreement_text import scope_rows, scope_rows_of
+from node.app.text.timestamps import until_text
 from node.base.messages import Message
 from node.base.types import Digest
-from node.common.agreement_text import scope_rows, scope_rows_of
-from node.common.timestamps import until_text
+from node.edge.rpc import Outcome, topics
 from node.ledger.contracts.agreements import SCOPE_SINCE, DataVersions, Scope, Sign, Terms, Withdraw
-from node.operator import Outcome, topics
 
 
 class Agreements:

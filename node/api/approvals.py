@@ -10,9 +10,9 @@ from node.api.session import Question, Session, accepted, run_in_thread
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprovals
 from node.app.folder.settings import Folder
+from node.app.text.timestamps import iso
 from node.base.messages import Message
-from node.common.timestamps import iso
-from node.operator import Outcome, topics
+from node.edge.rpc import Outcome, topics
 
 
 class WaitingApproval(TypedDict):
@@ -113,7 +113,7 @@ class Approvals:
         from node.api.stats import Stats
         from node.api.studies import Studies
         from node.api.study.text import disclosures
-        from node.common.query_text import query_text
+        from node.app.text.query_text import query_text
         from node.ledger.audit import payload_of
 
         if decision.kind == "contract":

@@ -4,15 +4,15 @@ import datetime
 from collections.abc import Iterator
 
 from node.api.errors import InvalidArgument
-from node.authoring.files.checks.values import text_problems
+from node.app.authoring.files.checks.values import text_problems
+from node.app.text.timestamps import END_OF_DAY_MS
 from node.base.types import Digest, OrgId, is_org_id
-from node.common.timestamps import END_OF_DAY_MS
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import WHY_CHARACTERS_MAX
 
 
 def require_none(problems: Iterator[str]) -> None:
-    """Raise the first problem that one of `node.authoring.files.checks` finds."""
+    """Raise the first problem that one of `node.app.authoring.files.checks` finds."""
     if problem := next(problems, None):
         raise InvalidArgument(problem)
 

@@ -20,10 +20,10 @@ from node.app.folder.settings import Folder
 from node.app.folder.users import OWNER, SSO_PREFIX, Users
 from node.base.atomic_files import atomic_write
 from node.core.permits import Journal, Kind, Name
+from node.edge.rpc import LISTED_MAX
 from node.edge.storage import SqliteReader
 from node.ledger.contracts import sharing, studies, training
 from node.ledger.contracts.contract import view
-from node.operator import LISTED_MAX
 
 UNKNOWN_DATA: Final = "(the record of its approval is missing)"
 ENTRIES_MAX: Final = 10_000

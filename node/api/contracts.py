@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, run_in_thread
 from node.app.folder.settings import Folder
+from node.app.text.timestamps import iso
+from node.app.text.units import counted
 from node.base.codec import encode
 from node.base.names import is_org_id
 from node.base.types import ZERO_DIGEST, Height
-from node.common.timestamps import iso
-from node.common.units import counted
+from node.edge.rpc import Outcome, topics
+from node.edge.rpc.contract_shapes import ContractCase, ContractCheck, ContractDecision, ContractProblem
 from node.ledger import protocol
 from node.ledger.contracts.rules import BrokenRules, Deploy, RuleSet, Upgrade, compile_rules
-from node.operator import Outcome, topics
-from node.operator.contract_shapes import ContractCase, ContractCheck, ContractDecision, ContractProblem
 
 if TYPE_CHECKING:
     # Imported lazily: building the file's schema is slow.
-    from node.authoring.files.rules.cases import CaseResult
-    from node.authoring.files.rules.rulesfile import FileProblem, RulesFile
+    from node.app.authoring.files.rules.cases import CaseResult
+    from node.app.authoring.files.rules.rulesfile import FileProblem, RulesFile
     from node.ledger.contracts.rules import Compiled
 
 TODAY = "Today's decisions for"
@@ -151,11 +151,11 @@ class Contracts:
 
     def _examine(self, file: Path, future_members: Sequence[str]) -> _Examined:
         # Imported lazily: they load every contract.
+        from node.app.authoring.files.rules.mistakes import warnings_about
         from node.app.consent.entries.shown import Shown
         from node.app.consent.lifecycle.rule_preview import Preview, known_labels, known_members
         from node.app.consent.lifecycle.store import journal_of
         from node.app.folder.stored_ledger import stored_ledger
-        from node.authoring.files.rules.mistakes import warnings_about
 
         future_members = _member_names(future_members)
         folder = Folder(self._session.folder)
@@ -295,8 +295,8 @@ def _tested(
     in_force: int = protocol.LATEST,
     labels_of: Callable[[RuleSet], Collection[str]] = lambda _: (),
 ) -> Tested:
-    from node.authoring.files.rules.cases import run_cases
-    from node.authoring.files.rules.rulesfile import check_rules, read_rules
+    from node.app.authoring.files.rules.cases import run_cases
+    from node.app.authoring.files.rules.rulesfile import check_rules, read_rules
 
     rules_file = read_rules(file)
     compiled, problems = check_rules(rules_file, members, in_force, labels_of(rules_file.rules))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
 from node.api.tables import Checked, find_schema, open_table
-from node.common.units import counted
+from node.app.text.units import counted
 from node.ledger.contracts.schemas import SchemaColumn
 
 if TYPE_CHECKING:

@@ -34,11 +34,12 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.tables import Checked, check
+from node.app.authoring.files.checks.data import description_problems
 from node.app.folder.vaults import published_columns
-from node.authoring.files.checks.data import description_problems
 from node.base.messages import Message
 from node.base.read_hints import HEADER, header_hints
 from node.edge.databases import read_query_file
+from node.edge.rpc import Outcome, topics
 from node.edge.vault import (
     DuplicateVersion,
     Vault,
@@ -46,7 +47,6 @@ from node.edge.vault import (
     redact,
     s3_endpoint,
 )
-from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
     from node.edge.databases.snapshot import Snapshot

@@ -4,11 +4,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypedDict
 
-from node.common.units import counted
+from node.app.text.units import counted
+from node.edge.rpc import Outcome
 from node.edge.vault import (
     OrphanCleanup,
 )
-from node.operator import Outcome
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ QueryFailed              a statistical query ended without a result
 
 from node.base.errors import ExplainedError
 from node.base.messages import Message
-from node.operator import OperatorError, Outcome
+from node.edge.rpc import OperatorError, Outcome
 
 
 class InvalidArgument(ExplainedError):

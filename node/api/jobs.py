@@ -18,21 +18,21 @@ from node.api.tables import find_schema
 from node.api.training.files import fetch_shared_files
 from node.api.training.outputs import delete_outputs, list_outputs
 from node.api.training.queue_notices import with_queue_notices
+from node.app.authoring.files.job_proposal import JobProposal
+from node.app.authoring.files.jobfile import JobFile, terms_from_file
+from node.app.authoring.files.protection_tables import UPGRADE
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.authoring.files.job_proposal import JobProposal
-from node.authoring.files.jobfile import JobFile, terms_from_file
-from node.authoring.files.protection_tables import UPGRADE
 from node.base.read_hints import code_hints, header_hints
+from node.edge.rpc import Outcome
 from node.learning.spec.families import DRAFTABLE, LINEAR, TABULAR
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
-from node.operator import Outcome
 
 if TYPE_CHECKING:
     # Imported lazily: they load pyarrow and torch.
-    from node.authoring.drafts.job import JobDraft
+    from node.app.authoring.drafts.job import JobDraft
     from node.learning.evaluation.dry_run import Trial
 
 ACTIVE = ("proposed", "preparing", "training")
@@ -154,8 +154,8 @@ class Jobs:
             progress: Called with the bytes read and the total.
         """
         # Imported lazily: loads pyarrow.
-        from node.authoring.drafts.job import draft_from_rows, draft_from_schema
-        from node.authoring.drafts.series import SeriesOptions
+        from node.app.authoring.drafts.job import draft_from_rows, draft_from_schema
+        from node.app.authoring.drafts.series import SeriesOptions
         from node.tables import code_hints, file_source
 
         if model not in (None, *DRAFTABLE):

@@ -14,12 +14,12 @@ from node.app.daemon.applicants import Applicant, Applicants
 from node.app.folder.creation import install_network, keep_cards, open_join_port
 from node.app.folder.settings import Folder
 from node.app.formats.invites import DAYS_MAX, Invite, InviteError, code_of, invite_to, parse_invite
+from node.app.text.timestamps import DAY_MS
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import LinkError
 from node.base.types import Card, GenesisBody, PublicKey, chain_id, is_org_id
-from node.common.timestamps import DAY_MS
+from node.edge.rpc import DaemonUnreachable
 from node.edge.storage import FileError, check_card, read_card, read_genesis
-from node.operator import DaemonUnreachable
 
 if TYPE_CHECKING:
     from node.edge.discovery import Announcement

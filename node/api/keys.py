@@ -19,8 +19,8 @@ from node.app.folder.settings import Folder
 from node.app.folder.stored_keys import read_stored_keys, write_stored_keys
 from node.base.codec import decode, encode
 from node.base.types import Card, CardBody
+from node.edge.rpc import DaemonUnreachable, Outcome, topics
 from node.edge.storage import KeyName, read_card, write_card
-from node.operator import DaemonUnreachable, Outcome, topics
 
 KINDS = ("organisation", "node", "tls", "data")
 AWAITS_BACKUP = "awaits-backup"

@@ -10,15 +10,15 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.app.admin import backup
 from node.app.admin.audit import gather
+from node.app.documents.prooffile import key_bytes, proof_text
+from node.app.documents.statement import prove_statement, statement_text, verified_contents
 from node.app.folder.formats import require_supported_formats
 from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
+from node.app.text.versions import installed_cel_version
 from node.base.atomic_files import atomic_write
 from node.base.messages import Message
 from node.base.types import CertifiedBlock, Digest, Genesis, Height, OrgId, Receipt, data_owner, final_votes
-from node.common.versions import installed_cel_version
-from node.documents.prooffile import key_bytes, proof_text
-from node.documents.statement import prove_statement, statement_text, verified_contents
 from node.edge.storage import SqliteReader, read_genesis
 from node.ledger.audit import Audit, Subject
 from node.ledger.contracts import agreements, membership, sharing

@@ -11,9 +11,9 @@ from node.api.linkage.options import Choices, parse_purpose, proposed_fields, re
 from node.api.oversight.comments import commenting
 from node.api.reviews.linkage import linkage_question
 from node.api.session import Progress, Session, accepted, no_progress, warn_if_slow
+from node.edge.rpc import Outcome, topics
+from node.edge.rpc.linkage_shapes import Linkage, LinkageProposal, LinkageSummary
 from node.ledger.contracts import linkages
-from node.operator import Outcome, topics
-from node.operator.linkage_shapes import Linkage, LinkageProposal, LinkageSummary
 
 WATCH_INTERVAL_S: Final = 0.5
 NOTICE_AFTER_POLLS: Final = 40

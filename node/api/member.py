@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Self, cast
 from node.api.session import Question, Session, always_confirm, warn
 from node.api.shapes import Card, InboxEntry, Purge, Status
 from node.app.folder.settings import Folder
+from node.edge.rpc import OperatorClient, Outcome
 from node.edge.storage import read_card, readable_card
-from node.operator import OperatorClient, Outcome
 
 if TYPE_CHECKING:
     from node.api.agreements import Agreements

@@ -10,12 +10,12 @@ from typing import TypeVar
 from node.api.errors import InvalidArgument
 from node.api.models import Models
 from node.api.session import Session, run_in_thread
+from node.app.documents import modelcard
+from node.app.documents.modelcard import ModelCardError, VerifiedCard
 from node.app.folder.settings import Folder
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.base.types import Digest
-from node.documents import modelcard
-from node.documents.modelcard import ModelCardError, VerifiedCard
 from node.edge.storage import SqliteReader, read_genesis
 from node.learning.spec.job import JobSpec
 from node.ledger.audit.job_record import JobRecord

@@ -30,10 +30,10 @@ from node.api.training.model_files import (
 )
 from node.api.training.plots import check_plot, write_plot
 from node.api.training.predictions import Predictions as Predictions
+from node.app.authoring.files.job_forms import form_of
 from node.app.folder.settings import Folder
 from node.app.jobs.stored_model import require_intact, require_job_model
 from node.app.tasks.allowlist import local_learner
-from node.authoring.files.job_forms import form_of
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.buffers.views import Buffer
 from node.base.extras import optional_imports

@@ -14,15 +14,15 @@ from node.api.shapes import Membership, Motion
 from node.app.admin.refounding.step import Refounding
 from node.app.daemon.applicants import Applicant
 from node.app.folder.creation import create_solo_network
+from node.app.text.versions import installed_cel_version
 from node.base.codec import decode
 from node.base.types import Digest, Height, Parameters, PublicKey, is_cel_version
-from node.common.versions import installed_cel_version
+from node.edge.rpc import Outcome, topics
+from node.edge.rpc.shapes import Status
 from node.ledger import protocol
 from node.ledger.contracts import membership
 from node.ledger.contracts.about import ABOUT_SINCE
 from node.ledger.contracts.membership.contacts import Contact, why_not_contact
-from node.operator import Outcome, topics
-from node.operator.shapes import Status
 
 
 @dataclass(frozen=True, slots=True)

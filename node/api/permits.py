@@ -36,9 +36,9 @@ from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy, Kind, Name, Permit
 from node.core.permits.status import DataStatus
+from node.edge.rpc import OperatorError, Outcome, topics
+from node.edge.rpc.actor import caller
 from node.ledger.memory import MemoryState
-from node.operator import OperatorError, Outcome, topics
-from node.operator.actor import caller
 
 MATCHES_MAX: Final = 5
 _STILL_SHOWN: Final = (

@@ -7,10 +7,10 @@ from typing import Self
 
 from node.api.member import Member
 from node.api.session import run_in_thread, warn
+from node.app.practice.plan import Scenario, Share, member_names, partition_rows, read_scenario, write_job
+from node.app.practice.processes import ProcessCluster
+from node.app.practice.study import has_tables, start_study
 from node.base.errors import ExplainedError
-from node.local.plan import Scenario, Share, member_names, partition_rows, read_scenario, write_job
-from node.local.processes import ProcessCluster
-from node.local.study import has_tables, start_study
 
 
 class Practice:

@@ -16,18 +16,18 @@ from node.app.consent.entries.shown import ADOPTED
 from node.app.consent.entries.stops import is_own_unit
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
+from node.app.text.budgets import DELTA_MAX, DELTA_MIN, further_jobs, largest_epsilon
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.base.messages import Message
+from node.base.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
 from node.base.types import data_owner
-from node.common.budgets import DELTA_MAX, DELTA_MIN, further_jobs, largest_epsilon
 from node.core.permits import Journal, Kind, Name
 from node.core.permits.journal import data_account
+from node.edge.rpc import DaemonUnreachable, Outcome, topics
+from node.edge.rpc.data_shapes import DataSet
+from node.edge.rpc.privacy_shapes import LedgerBudget, PriorUse, PrivacyBudget
 from node.learning.spec.privacy import counted_noun, describe_unit
 from node.ledger.contracts import privacy, sharing
-from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
-from node.operator import DaemonUnreachable, Outcome, topics
-from node.operator.data_shapes import DataSet
-from node.operator.privacy_shapes import LedgerBudget, PriorUse, PrivacyBudget
 
 EPSILON_MIN, EPSILON_MAX = 0.01, 1000
 _ACTIVE = ("proposed", "preparing", "training")

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.api.training.files import program_of
+from node.app.authoring.files.job_toml import read_toml
+from node.app.authoring.files.program_table import source_fields
 from node.app.consent.lifecycle.seen_terms import has_shown_several_programs
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import data_folders
@@ -17,20 +19,18 @@ from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs as Allowed
 from node.app.tasks.allowlist import local_learner
 from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
-from node.authoring.files.job_toml import read_toml
-from node.authoring.files.program_table import source_fields
 from node.base.messages import Message, has_code
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.bundle import SOURCE_BYTES_MAX, BundleError, files_in, read_program, require_reviewable
 from node.base.types import Digest
+from node.edge.rpc import topics
+from node.edge.rpc.actor import caller
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import WITHOUT_LABEL
-from node.ml.ports import LearnerError
-from node.operator import topics
-from node.operator.actor import caller
-from node.programs.bundle import SOURCE_BYTES_MAX, BundleError, files_in, read_program, require_reviewable
 
 if TYPE_CHECKING:
     # Imported lazily: loads torch.
@@ -272,7 +272,7 @@ def _read(file: Path) -> str:
 
 def _draft_recipe(data: Path, label: str) -> dict[str, Any]:
     """Infer a recipe from a table."""
-    from node.authoring.drafts.job import draft_from_rows
+    from node.app.authoring.drafts.job import draft_from_rows
 
     text = draft_from_rows(data, label).text(source=data.name, out="job.toml", name="A trial", purpose="a trial")
     recipe: dict[str, Any] = read_toml(text)["recipe"]

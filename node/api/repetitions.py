@@ -16,9 +16,9 @@ from node.api.errors import InvalidArgument
 from node.api.shapes import QuerySummary, Study
 from node.api.study.choice import plan_of, short
 from node.api.study.refresh import is_behind
+from node.app.text.member_lists import some_of
+from node.app.text.query_text import query_text
 from node.base.messages import Message
-from node.common.member_lists import some_of
-from node.common.query_text import query_text
 
 _QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
 _MAY_HAVE_RESULT: Final = ("waiting", "running", "done")

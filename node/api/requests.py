@@ -11,12 +11,12 @@ from node.api.privacy import note_withheld_key
 from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import GrantReview, Request
-from node.authoring.files.checks.data import request_problems
+from node.app.authoring.files.checks.data import request_problems
+from node.app.text.grant_text import terms_rows
 from node.base.messages import Message
 from node.base.types import Digest
-from node.common.grant_text import terms_rows
+from node.edge.rpc import DaemonUnreachable, Outcome, topics
 from node.ledger.contracts import access
-from node.operator import DaemonUnreachable, Outcome, topics
 
 BARS_AUTOMATIC = Message.note(
     "automatic-grants-barred",

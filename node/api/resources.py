@@ -13,13 +13,15 @@ from node.api.arguments import check_reason, parse_org, require_none
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.shapes import Lease, Lending
-from node.authoring.files.checks.compute import lease_problems, length_problems, offer_problems
-from node.authoring.files.protection_tables import UPGRADE
+from node.app.authoring.files.checks.compute import lease_problems, length_problems, offer_problems
+from node.app.authoring.files.protection_tables import UPGRADE
+from node.app.text.units import duration_ms, rate_mbit_s, size_mb
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import describe_errors
 from node.base.file_limits import OversizedError
 from node.base.messages import Message
-from node.common.units import duration_ms, rate_mbit_s, size_mb
+from node.edge.rpc import OperatorError, Outcome, topics
+from node.edge.rpc.calls import Calls
 from node.ledger.contracts.resources import (
     BANDWIDTH_MBIT_S_MIN,
     BANDWIDTH_SINCE,
@@ -33,8 +35,6 @@ from node.ledger.contracts.resources import (
     Release,
     Renew,
 )
-from node.operator import OperatorError, Outcome, topics
-from node.operator.calls import Calls
 
 POLL_S = 0.5
 RESPONSE_S_MAX = 5.0

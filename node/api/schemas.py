@@ -11,11 +11,11 @@ from node.api.datasets.column_names import check_declared_names, check_draft_hea
 from node.api.datasets.local_data import file_or_data_set
 from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.tables import columns_of
-from node.authoring.files.schemafile import draft_text, read_schema_file, with_written_levels
+from node.app.authoring.files.schemafile import draft_text, read_schema_file, with_written_levels
 from node.base.read_hints import header_hints
 from node.base.table_formats import table_stem
+from node.edge.rpc import Outcome, topics
 from node.ledger.contracts.schemas import SchemaColumn
-from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
     # Imported lazily: loads pyarrow.

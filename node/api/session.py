@@ -22,8 +22,8 @@ from node.base.output_links import require_no_output_link
 from node.base.read_hints import DOUBTFUL
 from node.base.threads import run_in_thread as run_in_thread
 from node.base.types import Digest
-from node.operator import AWAITS_SECOND, PENDING, DaemonUnreachable, OperatorClient, OperatorRefusal, Outcome, topics
-from node.operator.actor import caller
+from node.edge.rpc import AWAITS_SECOND, PENDING, DaemonUnreachable, OperatorClient, OperatorRefusal, Outcome, topics
+from node.edge.rpc.actor import caller
 
 if TYPE_CHECKING:
     # Imported lazily: most calls need neither the kinds of permit nor the vault.

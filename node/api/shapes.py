@@ -1,6 +1,6 @@
 """The types of the JSON documents that the client returns and that commands print with `--json`."""
 
-from node.operator.compute_shapes import (
+from node.edge.rpc.compute_shapes import (
     Account,
     Amount,
     Application,
@@ -12,7 +12,7 @@ from node.operator.compute_shapes import (
     Task,
     TaskResult,
 )
-from node.operator.data_shapes import (
+from node.edge.rpc.data_shapes import (
     Agreement,
     Arrival,
     Catalog,
@@ -25,10 +25,10 @@ from node.operator.data_shapes import (
     ListedDataSet,
     Request,
 )
-from node.operator.inbox_shapes import InboxEntry
-from node.operator.privacy_shapes import Charge, JobUse, PrivacyBudget
-from node.operator.purge_shapes import Purge, PurgedPath, PurgeNotice
-from node.operator.shapes import (
+from node.edge.rpc.inbox_shapes import InboxEntry
+from node.edge.rpc.privacy_shapes import Charge, JobUse, PrivacyBudget
+from node.edge.rpc.purge_shapes import Purge, PurgedPath, PurgeNotice
+from node.edge.rpc.shapes import (
     Aggregation,
     Boosting,
     Card,
@@ -48,7 +48,7 @@ from node.operator.shapes import (
     Standing,
     Status,
 )
-from node.operator.study_shapes import QuerySummary, Study, StudyComparison, StudyReview, StudySite, StudySummary
+from node.edge.rpc.study_shapes import QuerySummary, Study, StudyComparison, StudyReview, StudySite, StudySummary
 
 __all__ = [
     "Account",

@@ -19,9 +19,9 @@ from node.app.folder.commitments import SALT_BYTES, commit_file, keep
 from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
+from node.edge.rpc import Outcome, topics
 from node.ledger.contracts.replicas import Release, Replicate
 from node.ledger.contracts.sharing import Authorize, ShareData, Unauthorize
-from node.operator import Outcome, topics
 
 POLL_S = 0.2
 

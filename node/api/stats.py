@@ -32,15 +32,15 @@ from node.api.statistics.spending import DISPLAY_FIELDS, Paid, Spending, find_pa
 from node.api.stats_result import StatsResult, with_versions
 from node.api.studies import Studies
 from node.api.study.choice import naming_study, newest_version, plan_of, short, study_to_query, why_unusable
+from node.app.text.member_lists import offline_members, some_of
+from node.app.text.query_text import query_text
 from node.base.extras import optional_imports
 from node.base.messages import Message
-from node.common.member_lists import offline_members, some_of
-from node.common.query_text import query_text
+from node.base.ml.accounting import epsilon_of
+from node.edge.rpc import DaemonRefused, DaemonUnreachable, Outcome, topics
+from node.edge.rpc.actor import ACTOR, caller
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
-from node.ml.accounting import epsilon_of
-from node.operator import DaemonRefused, DaemonUnreachable, Outcome, topics
-from node.operator.actor import ACTOR, caller
 
 with optional_imports("numpy"):
     from node.analytics.private.registry import private_procedure_for

@@ -11,7 +11,7 @@ from node.analytics.reports import output
 from node.analytics.reports.report import Report
 from node.api.errors import InvalidArgument
 from node.api.shapes import StudySummary
-from node.common.data_versions import versions_json, versions_text
+from node.app.text.data_versions import versions_json, versions_text
 
 
 class StatsResult:

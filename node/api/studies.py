@@ -25,19 +25,19 @@ from node.api.study.choice import current_study, file_of, naming_study, plan_of
 from node.api.study.columns import stored_column_notes
 from node.api.study.consent import give_consent, require_consent_possible, submit_consent
 from node.api.study.refresh import TIMEOUT_S, refresh
-from node.authoring.files.about_table import why_not_proposed
+from node.app.authoring.files.about_table import why_not_proposed
+from node.app.text.open_studies import OPEN
 from node.base.messages import Message
 from node.base.read_hints import header_hints
 from node.base.types import OrgId
-from node.common.open_studies import OPEN
+from node.edge.rpc import AWAITS_SECOND, DaemonRefused, DaemonUnreachable, Outcome, topics
+from node.edge.rpc.actor import caller
+from node.edge.rpc.inbox_shapes import ids_of
 from node.ledger.contracts import studies
 from node.ledger.contracts.about import About, texts_of
-from node.operator import AWAITS_SECOND, DaemonRefused, DaemonUnreachable, Outcome, topics
-from node.operator.actor import caller
-from node.operator.inbox_shapes import ids_of
 
 if TYPE_CHECKING:
-    from node.authoring.files.studyfile import StudyFile
+    from node.app.authoring.files.studyfile import StudyFile
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ class Studies:
 
     async def file(self, study: str = "") -> str:
         """Return a study's file, to edit for `amend`."""
-        from node.authoring.files.studyfile import study_text
+        from node.app.authoring.files.studyfile import study_text
 
         return study_text(file_of(await self.get(study)))
 
@@ -140,7 +140,7 @@ class Studies:
         The outcome's `id` is the study's, and its `notes` name the owners whose data sets lack a column.
         Raises `StudyFileError` if the file is invalid.
         """
-        from node.authoring.files.studyfile import read_study_file
+        from node.app.authoring.files.studyfile import read_study_file
 
         study = await run_in_thread(partial(read_study_file, Path(file)))
         await self._check_names(study)
@@ -295,8 +295,8 @@ class Studies:
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.amending import amend, fit_to_data
-        from node.authoring.files.plan_changes import changes
-        from node.authoring.files.studyfile import read_study_file
+        from node.app.authoring.files.plan_changes import changes
+        from node.app.authoring.files.studyfile import read_study_file
         from node.tables import file_source
         from node.tables.read_as import parse_read_as
 
@@ -451,7 +451,7 @@ class Studies:
 
     async def _renewed(self, study: Study) -> "StudyFile":
         """The study without former members, and with a new expiry if that has passed."""
-        from node.authoring.files.studyfile import TERM
+        from node.app.authoring.files.studyfile import TERM
 
         file, members = file_of(study), await self._session.require_members(())
         return file.model_copy(

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 from node.api.datasets.local_data import is_in_vault
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
+from node.app.authoring.files.schemafile import read_schema_file
 from node.app.folder.settings import Folder
-from node.authoring.files.schemafile import read_schema_file
 from node.base.table_formats import TABLE_KINDS
+from node.edge.rpc import topics
 from node.edge.vault import Vault, Version, VersionNotFound
 from node.ledger.contracts.schemas import SchemaColumn
-from node.operator import topics
 
 if TYPE_CHECKING:
     # Imported lazily: loads pyarrow, which the daemon and most commands don't need.

@@ -22,19 +22,19 @@ from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.tasks.new_inputs import NewInputs
 from node.app.tasks.submissions import Submissions
+from node.app.text.units import counted
 from node.base.atomic_files import atomic_write
 from node.base.messages import Message
+from node.base.sandbox.extra_files import digest_of
 from node.base.types import Digest, data_owner
-from node.common.units import counted
+from node.edge.rpc import DaemonRefused, Outcome, topics
+from node.edge.rpc.actor import caller
+from node.edge.rpc.compute_shapes import LedgerLending, LedgerTask, Submission
 from node.edge.storage import load_data_keys
 from node.engine.tasks import TaskStore
 from node.engine.tasks.logs import read_logs
 from node.ledger.contracts.tasks import Propose, RangeId, Source, Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
-from node.operator import DaemonRefused, Outcome, topics
-from node.operator.actor import caller
-from node.operator.compute_shapes import LedgerLending, LedgerTask, Submission
-from node.programs.extra_files import digest_of
 
 if TYPE_CHECKING:
     from node.app.tasks.taskfile import TaskFile

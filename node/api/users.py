@@ -13,8 +13,8 @@ from node.api.study.choice import first_version
 from node.app.folder import users
 from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder, read_settings
-from node.common.timestamps import iso
-from node.operator import DaemonUnreachable, topics
+from node.app.text.timestamps import iso
+from node.edge.rpc import DaemonUnreachable, topics
 
 DAYS, DAYS_MAX = 90, 365
 

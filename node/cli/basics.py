@@ -14,12 +14,12 @@ from typing import Annotated, Any
 import typer
 from rich.table import Table
 
+from node.app.text.member_lists import LISTED_MAX, activity_groups, some_of
+from node.app.text.terminal import plain_console
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
 from node.base.messages import Message, as_note
 from node.base.text import is_text
-from node.common.member_lists import LISTED_MAX, activity_groups, some_of
-from node.common.terminal import plain_console
 
 console = plain_console()
 if not console.is_terminal:

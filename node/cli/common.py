@@ -21,7 +21,7 @@ from node.cli.basics import (
     print_text,
     suggest,
 )
-from node.operator import AWAITS_SECOND, PENDING
+from node.edge.rpc import AWAITS_SECOND, PENDING
 
 T = TypeVar("T")
 

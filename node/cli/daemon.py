@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from node.app.folder.settings import read_settings
 from node.cli.basics import MemberFolder, print_text
-from node.operator import LISTED_MAX, OperatorClient
+from node.edge.rpc import LISTED_MAX, OperatorClient
 
 T = TypeVar("T")
 

@@ -1,7 +1,7 @@
 """Shows the self-check's findings in `lepton status`."""
 
 from node.cli.basics import sanitize
-from node.operator.shapes import Status
+from node.edge.rpc.shapes import Status
 
 
 def finding_rows(status: Status) -> list[tuple[str, str]]:

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from node.base.messages import Message
 from node.cli.basics import sanitize
-from node.operator.inbox_shapes import InboxEntry
+from node.edge.rpc.inbox_shapes import InboxEntry
 
 
 def inbox_rows(inbox: Iterable[InboxEntry]) -> list[tuple[str, str]]:

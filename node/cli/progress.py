@@ -15,8 +15,8 @@ from rich.progress import (
 )
 from rich.text import Text
 
+from node.app.text.terminal import text_column
 from node.cli.basics import console
-from node.common.terminal import text_column
 
 
 class _Speed(TransferSpeedColumn):

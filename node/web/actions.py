@@ -20,9 +20,9 @@ from node.api import InvalidArgument, Member, Question
 from node.api.data_results import Excluded, Removed, exclusion_summary
 from node.api.joining import Invited
 from node.api.oversight.purging import summary
+from node.app.operations.table import OPERATIONS, form_actions
 from node.base.errors import EXPLAINED
-from node.operations.table import OPERATIONS, form_actions
-from node.operator import AWAITS_SECOND, Outcome
+from node.edge.rpc import AWAITS_SECOND, Outcome
 from node.web.api.calls import CallRefused, Calls, Change, Running
 from node.web.dispatch import Unconfirmed, digest_of, method_of, perform, review_without_paths
 from node.web.pages import Pages

@@ -6,9 +6,9 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from node.api.shapes import Job
+from node.base.ml.metrics import C_INDEX
+from node.base.ml.selection import LOSS
 from node.learning.spec.job import JobSpec
-from node.ml.metrics import C_INDEX
-from node.ml.selection import LOSS
 from node.web.i18n import Translations
 from node.web.rounds import Curve, Metrics
 

@@ -7,7 +7,7 @@ from starlette.responses import Response
 
 from node.api import Member
 from node.api.contracts import decision_rows
-from node.authoring.files.rules.templates import TEMPLATES, template_text
+from node.app.authoring.files.rules.templates import TEMPLATES, template_text
 from node.base.config_files import parse_toml
 from node.base.errors import EXPLAINED
 from node.core.permits import Kind, Name

@@ -15,10 +15,10 @@ from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
 from node.base.threads import run_in_thread
 from node.base.types import OrgId
+from node.edge.rpc.data_shapes import GrantReview
+from node.edge.rpc.inbox_shapes import ids_of
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
-from node.operator.data_shapes import GrantReview
-from node.operator.inbox_shapes import ids_of
 from node.web.decisions import people
 from node.web.pages import PageData
 from node.web.sessions import may

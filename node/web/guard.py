@@ -1,7 +1,7 @@
 """Authentication, authorization and security headers for the dashboard and the API.
 
 - Pages need a session cookie, from a link or single sign-on. The API needs a bearer token, and ignores cookies.
-- Each route is an action in the table of `node.operations`. One without a row is denied.
+- Each route is an action in the table of `node.app.operations`. One without a row is denied.
 - The `Host` header must be an IP address or a configured name. This prevents DNS rebinding.
 - State-changing requests with a cookie must have a same-origin `Origin` header. This prevents CSRF.
 - Sign-ins, state-changing requests, downloads and denied requests are recorded with their user.
@@ -23,7 +23,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from node.app.folder.audit_trail import TrailUnwritable
 from node.app.folder.login import Login
-from node.operator.actor import acting_as
+from node.edge.rpc.actor import acting_as
 from node.web.access_log import SAFE_METHODS, AccessLog, log_request
 from node.web.permissions import PUBLIC, Forbidden, User, require_role
 from node.web.sessions import RIGHTS_CHANGED, Sessions, actor_of, is_api, keeps_rights

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from starlette.requests import Request
 
+from node.app.text.member_lists import some_of
 from node.base.messages import SENTENCE, SEVERITIES, Message, render
-from node.common.member_lists import some_of
 
 LANGUAGES = {"en": "English", "zh": "中文"}
 COOKIE = "lepton-language"

@@ -6,9 +6,9 @@ from functools import lru_cache
 from pathlib import Path
 
 from node.api.shapes import Job
+from node.base.ml.ports import LearnerError
 from node.engine.training.boosting_log import read_forest
 from node.learning.trees.importance import Importance, importances
-from node.ml.ports import LearnerError
 
 IMPORTANCES_SHOWN_MAX = 20
 MODELS_CACHED_MAX = 16

@@ -18,12 +18,12 @@ from node.app.folder.settings import Folder
 from node.app.jobs.protections import TOPICS, describe
 from node.app.jobs.selection import overall_score, why_stopped
 from node.app.jobs.terms import describe_terms
+from node.app.text.member_lists import LISTED_MAX, activity_groups, offline_members
 from node.base.errors import ExplainedError
-from node.common.member_lists import LISTED_MAX, activity_groups, offline_members
+from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
+from node.base.sandbox.bundle import files_in, require_reviewable
+from node.edge.rpc import DaemonRefused
 from node.learning.spec.job import JobSpec
-from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
-from node.operator import DaemonRefused
-from node.programs.bundle import files_in, require_reviewable
 from node.web import charts, recipes
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.decisions import people, visible_notes

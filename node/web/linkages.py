@@ -4,11 +4,11 @@ from typing import Any
 
 from starlette.requests import Request
 
+from node.analytics.linkage.messages import QUOTA_MAX
 from node.api import InvalidArgument, Member
 from node.api.linkage.options import stores_data_set
 from node.api.linkage.text import result_sentences
 from node.api.reviews.linkage import id_text, who_learns
-from node.linkage.messages import QUOTA_MAX
 from node.web.decisions import people
 from node.web.pages import PageData
 from node.web.sessions import may

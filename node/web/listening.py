@@ -12,8 +12,8 @@ import structlog
 from node.app.folder.login import Login, publish
 from node.app.folder.oidc_settings import MISSING_EXTRA
 from node.app.folder.settings import Folder, Settings
+from node.edge.rpc import OperatorBackend
 from node.engine.capability import Capability
-from node.operator import OperatorBackend
 from node.web.staging import remove_abandoned
 
 log = structlog.get_logger()

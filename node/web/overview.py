@@ -7,7 +7,7 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.shapes import Membership, Status
-from node.common.member_lists import offline_members
+from node.app.text.member_lists import offline_members
 from node.web.attention import decisions, self_check, warnings
 from node.web.connection_failures import connection_failure
 from node.web.pages import PageData

@@ -27,14 +27,14 @@ from node.api.oversight.audit_wording import display_text, grant_limits
 from node.api.study.text import PRIVATE_LIMITS, RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, WITHOUT_PRIVATE
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.progress import format_loss, rounds_of
+from node.app.text.disclosures import EXACT_RISKS
+from node.app.text.keep_until import day_before
+from node.app.text.query_text import query_text
+from node.app.text.timestamps import iso
 from node.base.errors import ExplainedError
 from node.base.messages import is_warning
-from node.common.disclosures import EXACT_RISKS
-from node.common.keep_until import day_before
-from node.common.query_text import query_text
-from node.common.timestamps import iso
+from node.base.ml.metrics import format_metric
 from node.ledger.contracts.contract import is_text
-from node.ml.metrics import format_metric
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
 from node.web.permissions import Forbidden, User, without_paths
 from node.web.remedies import controls_for

@@ -1,4 +1,4 @@
-"""Enforces who may do what in the dashboard and the API, by the rows of `node.operations`. See docs/people.md.
+"""Enforces who may do what in the dashboard and the API, by the rows of `node.app.operations`. See docs/people.md.
 
 An action is the name of an operation. A route's `name` is its action, for which the guard
 checks the role. If the rule depends on an assignment, or the request has arguments, the handler calls `require`.
@@ -19,12 +19,12 @@ from node.api import InvalidArgument, Member
 from node.api.study.choice import current_study, first_version, study_to_query
 from node.app.folder.settings import Folder
 from node.app.folder.users import READ_ONLY_ROLES, Account, Users
+from node.app.operations.roles import ROLES, Role, Subject
+from node.app.operations.statistics import QUERIES
+from node.app.operations.table import OPERATIONS
 from node.base.errors import ExplainedError
 from node.base.messages import edited
-from node.operations.roles import ROLES, Role, Subject
-from node.operations.statistics import QUERIES
-from node.operations.table import OPERATIONS
-from node.operator import Outcome
+from node.edge.rpc import Outcome
 from node.web.approvals import usable_data_sets
 from node.web.staging import PREFIX as STAGING_PREFIX
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, assert_never
 
+from node.base.ml.ports import LearnerError
 from node.learning.program.catalog import TRAINING_PROGRAMS
 from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
 from node.learning.spec.families import INITIAL_ARRAYS
@@ -16,7 +17,6 @@ from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import Training
 from node.learning.spec.split_rule import ByGroup, ByTime, split_rule
 from node.learning.spec.trees import Trees
-from node.ml.ports import LearnerError
 from node.web.charts import loss_title, title_of
 from node.web.i18n import Translations
 

@@ -6,7 +6,7 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.compute.submission_text import submission_rows
-from node.common.units import format_duration, format_mb
+from node.app.text.units import format_duration, format_mb
 from node.web.pages import PageData
 from node.web.sessions import may
 

@@ -16,6 +16,7 @@ from statistics import median
 
 from node.app.folder.settings import Folder
 from node.base.codec import decode
+from node.base.ml.metrics import BUILT_IN_METRICS, Evaluation
 from node.base.types import Digest, Height
 from node.edge.storage import SqliteReader
 from node.engine.training.boosting_log import DONE, BoostingLog
@@ -24,7 +25,6 @@ from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training.scores import published_score
-from node.ml.metrics import BUILT_IN_METRICS, Evaluation
 
 PLOTTED_ROUNDS_MAX = 1_000
 """A longer job is sampled at equal intervals."""

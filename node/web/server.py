@@ -19,8 +19,8 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.login import Login
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.users import Users
-from node.operator import OperatorBackend
-from node.operator.in_process import InProcessClient
+from node.edge.rpc import OperatorBackend
+from node.edge.rpc.in_process import InProcessClient
 from node.web import (
     contracts,
     data,
@@ -85,7 +85,7 @@ def application(
 
 
 def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Calls) -> list[Route | Mount]:
-    """The routes besides those of `SignIn`. The name of each is its row in `node.operations`."""
+    """The routes besides those of `SignIn`. The name of each is its row in `node.app.operations`."""
 
     def page(path: str, view: View, action: str) -> Route:
         return Route(path, pages.endpoint(view), name=action)

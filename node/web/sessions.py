@@ -10,8 +10,8 @@ from node.api.http.methods import PREFIX
 from node.app.admin.oidc import Identity
 from node.app.folder.login import VISIT_S, Login
 from node.app.folder.users import OWNER, Users
-from node.operations.roles import Role
-from node.operator.actor import Actor
+from node.app.operations.roles import Role
+from node.edge.rpc.actor import Actor
 from node.web.permissions import User
 
 PERSON_SESSIONS_MAX = 32

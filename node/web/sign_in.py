@@ -16,7 +16,7 @@ from starlette.routing import Route
 
 from node.app.admin.oidc import CALLBACK, Provider, ProviderError
 from node.app.folder.login import VISIT_S, Login
-from node.operations.roles import ROLES
+from node.app.operations.roles import ROLES
 from node.web.access_log import AccessLog, log
 from node.web.pages import Pages
 from node.web.permissions import without_paths

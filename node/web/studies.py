@@ -13,8 +13,8 @@ from node.analytics.spec.plan import CategoricalColumn, NumericColumn, parse_pla
 from node.api import Member
 from node.api.reviews.study import study_review
 from node.api.shapes import Study
+from node.app.text.member_lists import offline_members
 from node.base.errors import ExplainedError
-from node.common.member_lists import offline_members
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of

@@ -17,9 +17,9 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import PlainTextResponse, Response
 
 from node.api import InvalidArgument, NotAccepted
+from node.app.operations.arguments import UPLOADS_MAX
 from node.base.errors import ExplainedError
-from node.operations.arguments import UPLOADS_MAX
-from node.operator.actor import caller
+from node.edge.rpc.actor import caller
 from node.web.staging import StagingDirectory
 
 PENDING_MAX = UPLOADS_MAX

@@ -8,7 +8,7 @@ import pytest
 
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
-from node.local.processes import ProcessCluster
+from node.app.practice.processes import ProcessCluster
 
 FOUNDERS = ("east", "north", "west")
 AXE = Path("build/node_modules/axe-core/axe.min.js")

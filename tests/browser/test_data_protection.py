@@ -12,7 +12,7 @@ import re
 import pytest
 from PIL import Image
 
-from node.local.practice import stop_network
+from node.app.practice.practice import stop_network
 from tests.cluster.conftest import lepton, lepton_json
 from tests.tools.manual import ROOT
 

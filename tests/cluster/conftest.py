@@ -19,14 +19,14 @@ import psutil
 import pytest
 from typer.testing import CliRunner
 
+from node.app.practice.processes import LOG, ProcessCluster
 from node.base.errors import EXPLAINED
 from node.base.types import CertifiedBlock, Digest
 from node.cli.main import lepton as application
+from node.edge.rpc import OperatorError
 from node.edge.storage import SqliteReader
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import TrainingRound, training_round
-from node.local.processes import LOG, ProcessCluster
-from node.operator import OperatorError
 from tests.tools.forking.client import children
 
 T = TypeVar("T")

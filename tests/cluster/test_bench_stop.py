@@ -10,8 +10,8 @@ from contextlib import contextmanager
 import psutil
 import pytest
 
-from node.local.command import clusters_folder
-from node.local.signals import INTERRUPTED
+from node.app.practice.command import clusters_folder
+from node.app.practice.signals import INTERRUPTED
 from tests.tools import ROOT
 from tests.tools.bench import namespaces
 

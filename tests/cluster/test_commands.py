@@ -22,9 +22,9 @@ from typer.testing import CliRunner
 from node.base.codec import encode
 from node.base.types import Digest
 from node.cli.main import lepton as application
+from node.edge.rpc import LISTED_MAX, OperatorClient
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 from node.ledger.contracts.sharing import Register
-from node.operator import LISTED_MAX, OperatorClient
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 

@@ -14,15 +14,15 @@ from pyarrow import parquet
 from typer.testing import CliRunner
 
 import lepton
+from node.app.authoring.files.job_toml import read_toml
 from node.app.folder.vaults import open_vault
-from node.authoring.files.job_toml import read_toml
 from node.base.environment import child_environment
 from node.base.errors import EXPLAINED
+from node.base.sandbox.sandbox import confine, why_not
 from node.cli.main import lepton as application
 from node.edge.vault import DuplicateVersion
 from node.edge.vault.records import to_bytes
 from node.learning.evaluation.baseline import train_baseline
-from node.programs.sandbox import confine, why_not
 from tests.tools.postgres import USER
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

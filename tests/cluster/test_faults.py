@@ -13,8 +13,10 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from node.app.authoring.files.jobfile import read_proposal
 from node.app.folder.settings import Folder
-from node.authoring.files.jobfile import read_proposal
+from node.app.practice.plan import member_names, partition_rows, read_scenario
+from node.app.practice.processes import wipe
 from node.base.codec import decode, encode
 from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal
 from node.edge.storage import FileVoteLog, SqliteReader
@@ -22,8 +24,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import Register
 from node.ledger.contracts.training import Phase, Stop, training_rounds
 from node.ledger.protocol import LATEST
-from node.local.plan import member_names, partition_rows, read_scenario
-from node.local.processes import wipe
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240), pytest.mark.asyncio(loop_scope="module")]
 

@@ -6,7 +6,7 @@ import pytest
 from pyarrow import parquet
 
 from node.api import Member
-from node.operator import OperatorError, topics
+from node.edge.rpc import OperatorError, topics
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(600)]
 

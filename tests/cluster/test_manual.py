@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from node.local.plan import member_names, partition_rows, read_scenario, write_job
-from node.local.study import start_study
-from node.programs.sandbox import why_not
+from node.app.practice.plan import member_names, partition_rows, read_scenario, write_job
+from node.app.practice.study import start_study
+from node.base.sandbox.sandbox import why_not
 from tests.tools.manual.reader import Reader
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.usefixtures("forked_tasks")]

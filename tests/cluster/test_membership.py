@@ -11,8 +11,8 @@ import pytest
 
 from node.base.codec import encode
 from node.base.types import Digest
+from node.edge.rpc import OperatorError
 from node.ledger.contracts.sharing import Register
-from node.operator import OperatorError
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -10,8 +10,8 @@ from PIL import Image
 from node.app.consent.datasets.memory_folders import MEMORY_ROOT
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
+from node.base.ml.accounting import cost_of
 from node.core.permits.journal import data_account
-from node.ml.accounting import cost_of
 from tests.cluster.test_statistics import Network
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(600)]

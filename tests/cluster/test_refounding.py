@@ -12,13 +12,13 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.folder.settings import Folder
+from node.app.practice.processes import wipe
 from node.base.codec import encode
 from node.base.types import Digest
 from node.cli.main import lepton as application
 from node.ledger.apply import members_at_head
 from node.ledger.contracts.privacy import RemoveBudget
 from node.ledger.contracts.sharing import Authorize, Register
-from node.local.processes import wipe
 from tests.tools.stopped_network import StoppedNetwork
 from tests.tools.trial_rows import trial_rows, write_trial
 

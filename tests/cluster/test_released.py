@@ -26,8 +26,8 @@ from node.app.folder.creation import keep_cards
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.users import Users
 from node.app.folder.vaults import open_vault
+from node.app.text.timestamps import DAY_MS
 from node.base.errors import ExplainedError
-from node.common.timestamps import DAY_MS
 from node.edge.storage.identity import write_card
 from node.edge.storage.votelog import FileVoteLog
 from node.edge.transport import free_port

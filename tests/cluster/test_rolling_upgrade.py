@@ -47,7 +47,7 @@ DEADLINE_MS = 900_000
 FOUND = f"""
 import pathlib, sys
 from node.edge.storage import keys
-from node.local.processes import ProcessCluster
+from node.app.practice.processes import ProcessCluster
 vars(keys).update({cheap_keys.CHEAP})
 ProcessCluster(pathlib.Path(sys.argv[1]), sys.argv[2:]).found("rolling")
 """

@@ -7,8 +7,8 @@ import shutil
 import pytest
 
 from node.base.codec import encode
+from node.base.ml.accounting import cost_of
 from node.ledger.contracts import studies, training
-from node.ml.accounting import cost_of
 from tests.cluster.test_statistics import ANALYST, JOB, ROWS, Network
 from tests.tools.trial_rows import write_trial
 

@@ -8,8 +8,8 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api.shapes import Lease, Offer, Task, TaskResult
+from node.app.practice.plan import member_names, partition_rows, read_scenario, write_job
 from node.cli.main import lepton
-from node.local.plan import member_names, partition_rows, read_scenario, write_job
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.usefixtures("forked_tasks")]
 

@@ -14,7 +14,7 @@ import pytest
 import torch
 from sklearn.metrics import roc_auc_score
 
-from node.local.practice import stop_network
+from node.app.practice.practice import stop_network
 from tests.tools.manual import ROOT
 from tests.tools.manual.reader import Reader
 from tests.tools.manual.transcript import Transcript

@@ -10,8 +10,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from node.app.folder.settings import read_settings
+from node.app.text.timestamps import DAY_MS
 from node.base.types import Parameters
-from node.common.timestamps import DAY_MS
 from node.edge.storage import read_card
 from node.edge.transport import free_port
 from tests.tools.tracking import RECIPE

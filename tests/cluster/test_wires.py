@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from node.app.authoring.files.jobfile import read_proposal
 from node.app.folder.settings import read_settings
-from node.authoring.files.jobfile import read_proposal
+from node.app.practice.plan import member_names, partition_rows, read_scenario
 from node.ledger.protocol import LATEST
-from node.local.plan import member_names, partition_rows, read_scenario
 from tests.tools.soak.wires import Wires
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]

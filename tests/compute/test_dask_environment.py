@@ -5,10 +5,10 @@ import pytest
 from node.app.folder.settings import Folder, Settings
 from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of
+from node.base.ml.ports import Crash, LearnerError
+from node.base.sandbox.environments import Environment
 from node.base.types import Digest
 from node.learning.spec.job import JobSpec
-from node.ml.ports import Crash, LearnerError
-from node.programs.environments import Environment
 from tests.members.test_programs import terms
 from tests.tools.dask_cluster import dask_cluster
 from tests.tools.environments import create_environment

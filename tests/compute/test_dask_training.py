@@ -12,18 +12,18 @@ from pyarrow import csv, dataset, parquet
 
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder, Settings
+from node.app.practice.plan import member_names, partition_rows, read_scenario, write_job
+from node.app.practice.processes import ProcessCluster
+from node.app.practice.run import settle
 from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of
 from node.base.machine import memory_file, seal_memory_file
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.sandbox import why_not
 from node.base.types import Digest, OrgId
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of
 from node.learning.worker.learner import ProcessLearner
-from node.local.plan import member_names, partition_rows, read_scenario, write_job
-from node.local.processes import ProcessCluster
-from node.local.run import settle
-from node.ml.ports import LearnerError
-from node.programs.sandbox import why_not
 from tests.tools.bench.training import read_records, train_federated
 from tests.tools.coded_rows import LOGISTIC, coded_rows
 from tests.tools.dask_cluster import dask_cluster

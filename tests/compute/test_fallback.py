@@ -5,9 +5,9 @@ import sys
 
 import pytest
 
+from node.base.sandbox.sandbox import describe_sandbox, uses_sandbox
 from node.base.work import Resources, WorkError, WorkProgram, WorkRange
 from node.edge.compute.local import LocalEngine
-from node.programs.sandbox import describe_sandbox, uses_sandbox
 
 WORK = WorkRange(WorkProgram("test", "def run(item, data, config): return item"), [7], needs=Resources(1, 200 << 20))
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="bubblewrap is used only on Linux")

@@ -10,7 +10,7 @@ from sklearn.datasets import load_digits
 from tests.containers.commands import Container, podman, run, until
 from tests.tools import ROOT
 
-HEART = ROOT / "node" / "local" / "scenarios" / "heart"
+HEART = ROOT / "node" / "app" / "practice" / "scenarios" / "heart"
 HOSPITALS = {"north": "budapest", "east": "cleveland", "south": "long_beach", "west": "zurich_basel"}
 MEMBERS = {org: Container(f"deploy_{org}_1") for org in HOSPITALS}
 NORTH, SOUTH = MEMBERS["north"], MEMBERS["south"]

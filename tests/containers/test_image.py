@@ -20,7 +20,7 @@ def python(code, *options):
 
 
 def sandbox_failure(*options):
-    return python("from node.programs.sandbox import why_not; print(why_not() or '')", *options)
+    return python("from node.base.sandbox.sandbox import why_not; print(why_not() or '')", *options)
 
 
 def test_the_image_has_the_extras_and_the_cpu_build_of_torch():
@@ -41,7 +41,7 @@ def test_the_sandbox_needs_only_an_unmasked_proc():
 def test_the_sandbox_hides_the_volume_and_the_containers_processes():
     code = """
 import subprocess
-from node.programs.sandbox import confine
+from node.base.sandbox.sandbox import confine
 look = ["sh", "-c", "ls -d /member; cat /proc/1/comm"]
 for command in (look, confine(look, None, {}).command):
     print(*subprocess.run(command, capture_output=True, text=True).stdout.split())

@@ -13,15 +13,15 @@ import pytest
 import torch
 from torch import nn
 
-from node.authoring.drafts.flower import draft_flower
-from node.authoring.files.jobfile import JobFile
+from node.app.authoring.drafts.flower import draft_flower
+from node.app.authoring.files.jobfile import JobFile
+from node.base.ml.ports import LearnerError
 from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.evaluation.dry_run import try_job
 from node.learning.flower.app import FlowerError, imported
 from node.learning.flower.arrays import ArrayModule
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.batchnorm import measured_progress
-from node.ml.ports import LearnerError
 from tests.tools.variants import long
 from tests.unit.learning.worker.test_seeds import first_rounds
 

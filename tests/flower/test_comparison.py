@@ -14,7 +14,7 @@ import pytest
 import safetensors.numpy
 
 from node.api import Member
-from node.authoring.drafts.flower import draft_flower
+from node.app.authoring.drafts.flower import draft_flower
 from node.testing.processes import ProcessCluster
 from tests.flower.deployment import run_on_flower
 

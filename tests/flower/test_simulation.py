@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.authoring.drafts.flower import draft_flower
+from node.app.authoring.drafts.flower import draft_flower
 from tests.tools.simulated_jobs import assert_same_model, make_reproducible
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]

@@ -9,7 +9,7 @@ import pytest
 import safetensors.torch
 import torch
 
-from node.authoring.drafts.script import draft_script
+from node.app.authoring.drafts.script import draft_script
 from node.learning.script import program
 from node.learning.script.layout import Layout
 

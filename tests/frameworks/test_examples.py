@@ -18,8 +18,8 @@ from sklearn.datasets import load_digits
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
 from node.api import Member
+from node.app.authoring.drafts.script import draft_script
 from node.app.folder.settings import Folder
-from node.authoring.drafts.script import draft_script
 from node.base.types import Digest
 from node.engine.training.files import read_finished
 from node.testing.processes import ProcessCluster

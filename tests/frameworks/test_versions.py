@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from node.api import DaemonRefused
-from node.authoring.drafts.script import draft_script
+from node.app.authoring.drafts.script import draft_script
 from node.learning.script.environment import ScriptError
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of

@@ -21,7 +21,7 @@ FAMILY_FILES_MAX = 5
 """The same for a new model family."""
 USE = """
 import asyncio, json, sys
-from node.operator import OperatorServer
+from node.edge.rpc import OperatorServer
 from node.testing.cluster import Cluster
 
 async def lepton(folder, *words):
@@ -54,7 +54,7 @@ from io import StringIO
 from pathlib import Path
 from node.api import Member
 from node.cli.main import main
-from node.operator import OperatorServer
+from node.edge.rpc import OperatorServer
 from node.testing.cluster import Cluster
 
 printed = {}

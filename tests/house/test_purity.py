@@ -9,7 +9,11 @@ ROOT = Path(__file__).resolve().parents[2]
 PURE = ["node/base/types", "node/base/codec", "node/base/expressions", "node/ledger", "node/core"]
 PURE_MODULES = ["node/base/limits.py", "node/base/names.py", "node/base/text.py"]
 """Parts of those packages that light commands import on their own."""
-PURE_MODULES += ["node/linkage/group.py", "node/linkage/protocol.py", "node/linkage/normalization.py"]
+PURE_MODULES += [
+    "node/analytics/linkage/group.py",
+    "node/analytics/linkage/protocol.py",
+    "node/analytics/linkage/normalization.py",
+]
 
 FORBIDDEN_MODULES = {
     "aiosqlite",

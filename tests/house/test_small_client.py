@@ -24,7 +24,7 @@ EVERYTHING = """
 import contextlib, io, json
 from node.cli.main import main
 from node.cli.lazy_commands import _PANEL_OF
-from node.operations.table import remote_commands
+from node.app.operations.table import remote_commands
 from node.base.extras import NotInstalled, _Placeholder
 import lepton
 

@@ -11,9 +11,14 @@ from tests.tools import ROOT
 INSTALLED_BYTES_MAX = 100e6
 """Disk usage, with the bytecode that pip writes by default. docs/remote.md states this limit."""
 CLIENT_SOURCES = (
-    *("lepton/__init__.py", "node/analytics/**/*.py", "node/tables/**/*.py", "node/simulation/rehearsal.py"),
+    *("lepton/__init__.py", "node/analytics/**/*.py", "node/tables/**/*.py", "node/api/simulation/rehearsal.py"),
     *("node/api/remote/*.py", "node/api/blocking.py", "node/api/event_loop.py", "node/api/stats*.py"),
-    *("node/api/stud*.py", "node/api/model*.py", "node/authoring/files/*.py", "node/authoring/drafts/catalog_plan.py"),
+    *(
+        "node/api/stud*.py",
+        "node/api/model*.py",
+        "node/app/authoring/files/*.py",
+        "node/app/authoring/drafts/catalog_plan.py",
+    ),
     *(f"node/base/{name}.py" for name in ("atomic_files", "config_files", "extras", "output_links")),
     *(f"node/cli/{name}.py" for name in ("__init__", "basics", "datasets/catalog", "common", "main", "lazy_commands")),
     *(f"node/cli/{name}/*.py" for name in ("jobs", "models", "remote", "statistics", "studies")),

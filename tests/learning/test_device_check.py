@@ -5,10 +5,10 @@ import json
 import pytest
 import torch
 
+from node.base.ml.ports import DeviceError
 from node.base.types import Digest, OrgId
 from node.learning.worker.device_check import DeviceCheck
 from node.learning.worker.learner import ProcessLearner
-from node.ml.ports import DeviceError
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(torch.cuda.is_available(), reason="needs a machine without CUDA")]
 

@@ -14,11 +14,11 @@ import pytest
 from sklearn.metrics import mean_absolute_error, r2_score, roc_auc_score
 from typer.testing import CliRunner
 
+from node.app.practice.plan import member_names, partition_rows, read_scenario
 from node.cli.main import lepton
 from node.learning.data.table import read_table
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import judge, predict
-from node.local.plan import member_names, partition_rows, read_scenario
 
 START = datetime.fromisoformat("2024-01-01")
 HOURS = 24 * 20

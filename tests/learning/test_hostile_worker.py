@@ -14,6 +14,8 @@ import pytest
 from node.base.buffers import storage
 from node.base.buffers.pages import POOLED_BYTES_MIN, take_pages
 from node.base.buffers.spool import Spool
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of, write_start
@@ -25,8 +27,6 @@ from node.learning.worker.host import Host
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import ExportReply, ExportRequest
 from node.learning.worker.remote import HostSettings, RemoteWorker
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 
 pytestmark = pytest.mark.slow
 
@@ -51,7 +51,7 @@ HOSTILE_TEXT = "\x1b[2J\u202e" + "x" * 20_000
 
 FORGER = """
 import ast, os, sys
-from node.programs.framing import frame_head, read_request
+from node.base.sandbox.framing import frame_head, read_request
 frames = ast.literal_eval(sys.argv[1])
 while read_request(sys.stdin.buffer):
     for header, parts in frames:
@@ -277,7 +277,7 @@ async def test_the_log_says_that_a_dask_worker_discards_a_programs_files(tmp_pat
 ECHO = """
 import ast, sys
 from pathlib import Path
-from node.programs.framing import frame_head, read_request
+from node.base.sandbox.framing import frame_head, read_request
 ((missing, record),) = ast.literal_eval(sys.argv[1])
 model = read_request(sys.stdin.buffer)[1][-1]
 sys.stdout.buffer.write(frame_head({"kind": "done", "loss": 0.5}, [model]) + model[: len(model) - missing])
@@ -287,7 +287,7 @@ if not missing:
 """
 BOASTER = """
 import ast, sys
-from node.programs.framing import frame_head, read_request
+from node.base.sandbox.framing import frame_head, read_request
 ((header, lengths),) = ast.literal_eval(sys.argv[1])
 read_request(sys.stdin.buffer)
 sys.stdout.buffer.write(frame_head(header, list(map(range, lengths))))

@@ -10,10 +10,10 @@ import pytest
 import torch
 from sklearn.metrics import average_precision_score
 
+from node.app.practice.plan import read_scenario
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE
-from node.local.plan import read_scenario
 from tests.tools.examples import EXAMPLES, copy_example, write_comments
 
 pytestmark = pytest.mark.slow

@@ -7,10 +7,11 @@ import tomllib
 import numpy as np
 import pytest
 
+from node.app.authoring.drafts.script import draft_script
+from node.app.authoring.files.jobfile import read_proposal
 from node.app.jobs.proposal import for_ledger
-from node.authoring.drafts.script import draft_script
-from node.authoring.files.jobfile import read_proposal
 from node.base.errors import ExplainedError
+from node.base.sandbox.extra_files import ExtraFiles
 from node.base.types import ZERO_DIGEST
 from node.core.averaging.fedavg import flat
 from node.learning.spec.job import JobSpec
@@ -18,7 +19,6 @@ from node.learning.spec.recipe import canonical_json
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.one_shot import try_program
 from node.ledger.protocol import LATEST
-from node.programs.extra_files import ExtraFiles
 from tests.tools.scripts import write_data
 
 pytestmark = pytest.mark.slow

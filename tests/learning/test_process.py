@@ -12,6 +12,8 @@ import numpy as np
 import psutil
 import pytest
 
+from node.base.ml.ports import Learner, LearnerError, PreparedModel
+from node.base.sandbox.process import STDERR_BYTES_MAX
 from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing
@@ -19,8 +21,6 @@ from node.learning.spec.statistics import write_blob
 from node.learning.training.initialization import initial_parameters
 from node.learning.worker.learner import PROCESSES_MAX, ProcessLearner
 from node.learning.worker.output_checks import prepared_model
-from node.ml.ports import Learner, LearnerError, PreparedModel
-from node.programs.process import STDERR_BYTES_MAX
 from tests.tools.forking.client import children
 
 pytestmark = pytest.mark.slow
@@ -256,7 +256,7 @@ async def test_a_process_that_does_not_speak_the_protocol_is_ended(data, program
 # Stands in for a process that runs somebody's program: answers every request with the frame that it was given.
 SAYING = """
 import os, subprocess, sys
-from node.programs.framing import frame_head
+from node.base.sandbox.framing import frame_head
 os.setpgrp()
 subprocess.Popen(["sleep", "30"])
 header, part = sys.argv[1:]
@@ -289,7 +289,7 @@ async def test_an_answer_that_is_malformed_is_a_refusal_and_ends_the_process_and
 def test_the_process_gets_no_credentials_of_the_daemons_environment():
     program = """
 import os, sys
-from node.programs.framing import frame_head
+from node.base.sandbox.framing import frame_head
 sys.stdout.buffer.write(frame_head({"kind": "error", "reason": " ".join(os.environ)}, []))
 sys.stdout.buffer.flush()
 sys.stdin.read()
@@ -322,8 +322,8 @@ async def test_a_command_that_does_not_exist_is_told(data):
 # Stands in for the real process: answers `statistics` at once, and never answers anything else.
 ANSWERING = """
 import sys
-from node.programs.framing import read_request
-from node.programs.framing import frame_head
+from node.base.sandbox.framing import read_request
+from node.base.sandbox.framing import frame_head
 while request := read_request(sys.stdin.buffer):
     if request[0]["do"] == "statistics":
         answer = {"kind": "done", "rows": 1, "notes": [], "reading": [], "outside": {}}
@@ -402,7 +402,7 @@ async def test_the_worker_is_a_batch_process_and_leaves_ctrl_c_to_the_daemon(lea
 
 def test_the_process_ends_when_its_parent_is_gone():
     child = subprocess.Popen(
-        [sys.executable, "-m", "node.programs.background", "node.learning.worker.process"],
+        [sys.executable, "-m", "node.base.sandbox.background", "node.learning.worker.process"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )

@@ -6,7 +6,7 @@ import tomllib
 import psutil
 import pytest
 
-from node.authoring.drafts.script import draft_script
+from node.app.authoring.drafts.script import draft_script
 from node.learning.script import program, torchrun
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import Layout

@@ -5,15 +5,15 @@ import asyncio
 import numpy as np
 import pytest
 
+from node.app.authoring.drafts.script import draft_script
+from node.app.authoring.files.jobfile import terms_from_file
 from node.app.jobs.proposal import for_ledger
-from node.authoring.drafts.script import draft_script
-from node.authoring.files.jobfile import terms_from_file
+from node.base.ml.normalization import STATISTICS_SCALE
+from node.base.sandbox.extra_files import ExtraFiles
 from node.base.types import PROTOCOL_VERSION
 from node.learning.script.shards import SHARD_BYTES
 from node.learning.spec.job import JobSpec
 from node.learning.worker.learner import ProcessLearner
-from node.ml.normalization import STATISTICS_SCALE
-from node.programs.extra_files import ExtraFiles
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 

@@ -7,10 +7,10 @@ import pytest
 import safetensors.numpy
 
 import lepton
-from node.authoring.drafts.script import draft_script
-from node.authoring.files.job_proposal import JobFileError
-from node.authoring.files.jobfile import read_proposal
-from node.authoring.files.script_features import require_protocol
+from node.app.authoring.drafts.script import draft_script
+from node.app.authoring.files.job_proposal import JobFileError
+from node.app.authoring.files.jobfile import read_proposal
+from node.app.authoring.files.script_features import require_protocol
 from node.learning.spec.job import JobSpec
 from tests.tools.script_sums import SCRIPT, expected, write_site
 

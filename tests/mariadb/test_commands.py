@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from node.local.processes import ProcessCluster
+from node.app.practice.processes import ProcessCluster
 from tests.mariadb.test_sessions import BUSY, THOUSAND, wait_for_queries
 
 

@@ -10,9 +10,9 @@ import pytest
 from node.api import InvalidArgument, Member, NotAccepted
 from node.api.membership.about import PERMANENT
 from node.api.statistics.result_pages import verify_result
-from node.authoring.files.job_proposal import JobFileError
-from node.authoring.files.jobfile import JobFile
-from node.authoring.files.studyfile import StudyFileError, read_study_file
+from node.app.authoring.files.job_proposal import JobFileError
+from node.app.authoring.files.jobfile import JobFile
+from node.app.authoring.files.studyfile import StudyFileError, read_study_file
 from node.base.types import OrgId
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.about import About

@@ -10,13 +10,13 @@ import pytest
 from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.types import Digest, Height, OrgId
+from node.edge.rpc import OperatorRefusal
 from node.edge.storage import KeyName
 from node.edge.vault import open_source
 from node.ledger.contracts.access import Ask, Fetch, Grant, Revoke, Seal, store
 from node.ledger.contracts.agreements import Operation, Sign, Terms, Withdraw
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approve, JobTerms, JobView, Used, job
-from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster, ClusterMember
 from tests.tools.proposals import proposal
 

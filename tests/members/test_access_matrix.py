@@ -23,6 +23,7 @@ from node.base.types import Digest, OrgId
 from node.base.types.envelopes import Binding, VersionKey, envelope_digest, seal_version_key
 from node.core.tasks import refusals
 from node.core.transfer import ChunkSource
+from node.edge.rpc import OperatorRefusal
 from node.edge.storage import KeyName, write_atomically
 from node.edge.vault import Envelopes
 from node.engine.tasks import TaskStore
@@ -43,7 +44,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.replicas import Replicate
 from node.ledger.contracts.sharing import Authorize
 from node.ledger.contracts.training import Approve, JobTerms, Used
-from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.tools.proposals import proposal
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say

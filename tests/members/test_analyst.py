@@ -6,11 +6,11 @@ import pytest
 
 from node.analytics.sums.state import salt_line, without_salt
 from node.base.ports import PeerRefused
+from node.edge.rpc import OperatorRefusal
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
 from node.engine.training.secure.pieces import RevealRequest, SharesRequest
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
-from node.operator import OperatorRefusal
 from tests.tools.study_cluster import ANALYST, WAIT_S, study_cluster
 
 pytestmark = pytest.mark.slow

@@ -12,13 +12,13 @@ from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.consent.lifecycle.withdrawals import Withdrawal
 from node.base.codec import decode, encode
 from node.core.permits import Kind, Name, Refusal, Stop
+from node.edge.rpc import AWAITS_SECOND, OperatorRefusal, StudyOptions
+from node.edge.rpc.actor import Actor, acting_as
 from node.ledger.contracts import access, agreements, sharing
 from node.ledger.contracts.access.types import Request
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.studies.types import Study
 from node.ledger.contracts.training.types import Proposed
-from node.operator import AWAITS_SECOND, OperatorRefusal, StudyOptions
-from node.operator.actor import Actor, acting_as
 from tests.members.test_approved_terms import propose_job
 from tests.tools.forged_sharing import DATA, PUBLIC, owner
 from tests.tools.forgery import forging

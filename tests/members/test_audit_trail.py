@@ -13,9 +13,9 @@ from node.api import Member
 from node.app.folder.audit_trail import AuditTrail
 from node.cli.ledger.audit import _access_row, _transaction_row
 from node.cli.main import lepton
+from node.edge.rpc import DaemonRefused
+from node.edge.rpc.actor import Actor, acting_as, unix_user
 from node.ledger.contracts.access import Operation
-from node.operator import DaemonRefused
-from node.operator.actor import Actor, acting_as, unix_user
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from node.app.documents.modelcard import verify_card, write_card
 from node.base.codec import encode
 from node.base.crypto import Ed25519Signer
 from node.base.types import Digest, PublicKey
 from node.core.averaging.chained.log import RECORD_BYTES
-from node.documents.modelcard import verify_card, write_card
 from node.edge.storage import KeyName, held_key, sign_card
 from node.engine.exchange import PIECE_BYTES
 from node.learning.spec.modelfile import open_model

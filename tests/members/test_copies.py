@@ -6,9 +6,9 @@ import pytest
 
 from node.app.consent.datasets.data_import import readable_rows
 from node.base.errors import ExplainedError
+from node.base.ml.ports import LearnerError
 from node.engine.loop import SubmissionRefused
 from node.engine.tasks import TaskStore
-from node.ml.ports import LearnerError
 from node.testing.cluster import Cluster
 from tests.members.test_data_status import job_with, task_with
 from tests.members.test_opt_out import owner

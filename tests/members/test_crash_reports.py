@@ -9,13 +9,13 @@ from node.app.consent.entries.approvals import last_permit, options_of, with_opt
 from node.app.consent.lifecycle.store import journal_of
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
+from node.base.ml.ports import Crash, LearnerError
 from node.base.types import Digest, OrgId, TrainingProgress
 from node.core.permits import EgressPolicy
 from node.learning.spec.job import JobSpec
 from node.learning.worker.learner import ProcessLearner
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
-from node.ml.ports import Crash, LearnerError
 from node.testing.cluster import Cluster
 from tests.members.test_programs import submit, terms, write_rows
 
@@ -37,7 +37,7 @@ def train(model, batches, config):
 """
 HOSTILE = """\
 import sys
-from node.ml.ports import Crash, LearnerError
+from node.base.ml.ports import Crash, LearnerError
 
 def build_model(config):
     claims = vars(sys).setdefault("claims", CLAIMS)

@@ -13,10 +13,10 @@ from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.metrics import Metrics
 from node.app.folder.settings import read_settings
 from node.app.folder.vaults import open_vault
+from node.base.ml.ports import LearnerError
 from node.edge.storage import SqliteReader, load_member_keys
 from node.edge.transport import free_port
 from node.ledger.verification import verify_chain
-from node.ml.ports import LearnerError
 from node.testing.cluster import Cluster
 from tests.members.test_metrics import scrape
 from tests.members.test_self_check import scrubbed

@@ -20,6 +20,7 @@ from node.app.tasks.taskfile import prepare, read_task_file
 from node.base.codec import encode
 from node.base.deferral import Deferred
 from node.base.errors import ExplainedError
+from node.base.ml.ports import LearnerError
 from node.base.ports import BulkRefused
 from node.core.permits import Kind, Name, Refusal
 from node.edge.vault.exclusions import Exclusions
@@ -30,7 +31,6 @@ from node.engine.transfer.fetching import holders
 from node.engine.transfer.requests import EnvelopeRequest, RecordRequest
 from node.ledger.contracts import access, agreements, privacy, replicas, rules, training
 from node.ledger.contracts.agreements import Operation
-from node.ml.ports import LearnerError
 from node.testing.cluster import Cluster
 from tests.members.test_exact_studies import ACCEPT, EXACT
 from tests.members.test_joins import ON, PERSONS, VISITS

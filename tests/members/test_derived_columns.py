@@ -10,7 +10,7 @@ from node.analytics.spec.formula.models import glm_query
 from node.analytics.spec.plan import parse_plan
 from node.analytics.spec.query import LATEST_VERSION
 from node.analytics.spec.recipe import encode_recipe
-from node.documents.result_page import verify_page
+from node.app.documents.result_page import verify_page
 from tests.members.test_opt_out import DATA, owner, table
 from tests.members.test_web_studies import write_genesis
 from tests.tools.sharing import add_rows, client

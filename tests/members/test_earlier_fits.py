@@ -11,8 +11,8 @@ from node.analytics.spec.query import LATEST_VERSION
 from node.analytics.spec.recipe import encode_recipe
 from node.analytics.spec.regression import Glm, Variable
 from node.api.errors import InvalidArgument
+from node.app.documents.result_page import verify_page
 from node.base.types import ZERO_DIGEST
-from node.documents.result_page import verify_page
 from tests.members.test_exact_studies import ACCEPT, EXACT, start_exact
 from tests.members.test_opt_out import DATA, owner, table
 from tests.members.test_web_studies import write_genesis

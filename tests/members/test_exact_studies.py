@@ -11,14 +11,14 @@ from node.analytics.spec.query import LATEST_VERSION
 from node.analytics.spec.recipe import encode_recipe
 from node.analytics.spec.regression import Glm, Variable
 from node.api import DaemonRefused, InvalidArgument
+from node.app.documents.result_page import verify_page
+from node.app.text.disclosures import EXACT_RISKS
 from node.base.codec import encode
 from node.base.types import ZERO_DIGEST
 from node.cli.main import lepton
-from node.common.disclosures import EXACT_RISKS
 from node.core.permits import EgressPolicy
-from node.documents.result_page import verify_page
+from node.edge.rpc import AWAITS_SECOND, OperatorRefusal
 from node.ledger.contracts import studies
-from node.operator import AWAITS_SECOND, OperatorRefusal
 from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed, write_genesis

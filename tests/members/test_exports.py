@@ -8,11 +8,11 @@ from pyarrow import csv, dataset, parquet
 
 from node.api import InvalidArgument, Member
 from node.base.messages import has_code
+from node.base.ml.ports import LearnerError
 from node.edge.vault import SourceRefused
 from node.ledger.contracts import studies
 from node.ledger.contracts.access import Operation
 from node.ledger.contracts.contract import view
-from node.ml.ports import LearnerError
 from node.testing.cluster import Cluster
 from node.web.approvals import offered_paths
 from tests.members import test_private_studies as private

@@ -20,13 +20,13 @@ from node.app.tasks.taskfile import prepare, read_task_file
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.base.work import WorkProgram
+from node.edge.rpc import OperatorRefusal
 from node.edge.storage import KeyName
 from node.edge.vault import open_source
 from node.ledger import protocol
 from node.ledger.contracts import access, agreements, replicas, resources, schemas, training
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.registry import CONTRACTS
-from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.tools.extremes import ExtremeMember
 from tests.tools.proposals import proposal

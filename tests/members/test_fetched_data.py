@@ -11,10 +11,10 @@ from node.app.daemon.data_choice import DataChooser
 from node.base.errors import ExplainedError
 from node.core.permits import Refusal
 from node.core.permits.status import Condition
+from node.edge.rpc import DaemonRefused, OperatorRefusal
 from node.engine.transfer import fetching
 from node.ledger.contracts import access, membership
 from node.ledger.contracts.agreements import Operation
-from node.operator import DaemonRefused, OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_join_lineage import printed_by
 from tests.members.test_opt_out import owner

@@ -5,11 +5,11 @@ import random
 
 import pytest
 
-from node.authoring.files.job_proposal import JobProposal
+from node.app.authoring.files.job_proposal import JobProposal
 from node.base.types import OrgId
+from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
-from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 
 pytestmark = pytest.mark.slow

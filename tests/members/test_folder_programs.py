@@ -9,22 +9,22 @@ from pathlib import Path
 import pytest
 
 from node.api import Member
+from node.app.authoring.files.jobfile import with_program
 from node.app.daemon.job_files import JobFileRequest
 from node.app.folder.program_files import shared_store
 from node.app.tasks.allowlist import ProgramRefused
-from node.authoring.files.jobfile import with_program
 from node.base.ports import PeerRefused
+from node.base.sandbox.extra_files import STAGED
 from node.base.types import Digest, OrgId
 from node.core.transfer import ChunkSource
+from node.edge.rpc import DaemonRefused, OperatorServer
 from node.engine.exchange import PIECE_BYTES
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import JobTerms
-from node.operator import DaemonRefused, OperatorServer
-from node.programs.extra_files import STAGED
 from node.testing.cluster import Cluster
 from tests.tools.proposals import encoded_proposal
-from tests.unit.programs.test_bundle import write
+from tests.unit.base.sandbox.test_bundle import write
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 

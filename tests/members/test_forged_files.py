@@ -7,6 +7,8 @@ import pytest
 
 from node.app.consent.entries.approvals import has_other_terms
 from node.app.folder.program_files import make_shared_folder, shared_store
+from node.base.sandbox.extra_files import STAGED
+from node.edge.rpc import OperatorRefusal
 from node.engine.training.models import LeaveError
 from node.engine.training.requests import ModelRequest
 from node.learning.spec.recipe import canonical_json
@@ -14,8 +16,6 @@ from node.ledger.contracts import studies, training
 from node.ledger.contracts.studies.types import Study
 from node.ledger.contracts.training.options import ProposeJob
 from node.ledger.contracts.training.types import Proposed
-from node.operator import OperatorRefusal
-from node.programs.extra_files import STAGED
 from tests.members.test_approval_binding import change_terms
 from tests.members.test_approved_terms import RECIPE
 from tests.tools.forgery import forging, refusal

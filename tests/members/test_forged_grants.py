@@ -7,6 +7,7 @@ from hashlib import sha256
 import pytest
 
 from node.core.permits import Kind, Name, Refusal, Stop
+from node.edge.rpc import AWAITS_SECOND
 from node.engine.sync import Terms
 from node.engine.tasks.requests import TaskInput
 from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Keeping, RecordRequest
@@ -14,7 +15,6 @@ from node.ledger.contracts import access, agreements, privacy, replicas, resourc
 from node.ledger.contracts.access.types import Request, State
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
-from node.operator import AWAITS_SECOND
 from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, SHARING, owner, rule_set
 from tests.tools.forgery import refusal
 from tests.tools.sharing import PURPOSE, fetched, say

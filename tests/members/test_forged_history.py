@@ -13,11 +13,14 @@ from node.app.consent.entries.spending import missed_releases
 from node.app.consent.lifecycle.stored_approvals import keep_approval, read_selection
 from node.app.folder.study_choices import choices_name
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.base.types import SignedBy
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Stop
 from node.core.permits.egress import NO_LIMITS
 from node.core.permits.slots import EndSlot, InputSlot, PinSlot
 from node.core.permits.status import USABLE, Condition
+from node.edge.rpc import OperatorRefusal
+from node.edge.rpc.actor import Actor, acting_as
 from node.engine.training.requests import ModelRequest
 from node.engine.training.trainer import EXPONENT_MIN
 from node.ledger.contracts import access, agreements, sharing, studies
@@ -26,9 +29,6 @@ from node.ledger.contracts.training import Commit, Used
 from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ledger.contracts.training.types import Proposed
 from node.ledger.overlay import Overlay
-from node.ml.ports import LearnerError
-from node.operator import OperatorRefusal
-from node.operator.actor import Actor, acting_as
 from tests.members.test_approved_terms import propose_job
 from tests.members.test_opt_out import table
 from tests.members.test_validation import train, validation_query

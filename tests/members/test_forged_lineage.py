@@ -6,9 +6,9 @@ import pytest
 
 from node.base.codec import decode
 from node.core.permits import Kind
+from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.ledger.contracts import studies
 from node.ledger.contracts.studies.types import Study
-from node.operator import OperatorRefusal, StudyOptions
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
 from tests.tools.forgery import forging
 from tests.tools.sharing import add_rows, client

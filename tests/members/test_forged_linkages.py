@@ -6,16 +6,16 @@ from dataclasses import replace
 
 import pytest
 
+from node.analytics.linkage.group import hash_to_points
 from node.app.consent.lifecycle.seen_terms import CHANGED
 from node.app.daemon.linkages.channel import UNAVAILABLE, Channel, MessageRequest, Status, StatusRequest
 from node.base.codec import decode, encode
 from node.base.crypto import SealError, open_sealed_with_any, seal
 from node.core.permits import Refusal
+from node.edge.rpc import OperatorRefusal
 from node.engine.exchange import Served
 from node.engine.exchange.requests import relay_info
 from node.ledger.contracts.linkages import Approve, IdField, IdKind, Linkage, Purpose, State, Terms
-from node.linkage.group import hash_to_points
-from node.operator import OperatorRefusal
 from node.testing.cluster import WAIT_S
 from tests.tools.forgery import forging, refusal
 from tests.tools.linkage_members import BANK, INSURER, PERSONS, RELAY, linkers

@@ -9,14 +9,15 @@ from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
 from node.api.reviews import questions
+from node.app.authoring.files.job_proposal import JobProposal
 from node.app.consent.entries.ids import read_ids
 from node.app.folder.settings import Settings, write_settings
 from node.app.jobs.continuation import ContinuationError, require_approved
 from node.app.tasks.builtin import TASK_PROGRAMS
-from node.authoring.files.job_proposal import JobProposal
 from node.base.codec import decode
 from node.cli.main import lepton
 from node.core.permits import Kind, Name, Refusal
+from node.edge.rpc import DaemonRefused, DaemonUnreachable, OperatorRefusal
 from node.engine.training.requests import ModelRequest
 from node.engine.transfer.requests import ChunksRequest, Keeping
 from node.ledger.contracts import replicas, sharing, tasks
@@ -28,7 +29,6 @@ from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ledger.contracts.training.types import Job, LeftOut, Proposed
 from node.ledger.memory import MemoryState
 from node.ledger.overlay import Overlay
-from node.operator import DaemonRefused, DaemonUnreachable, OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_forged_reports import COPYING
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS

@@ -8,6 +8,9 @@ import pytest
 from node.api import InvalidArgument
 from node.app.consent.lifecycle.withdrawals import Withdrawal
 from node.base.codec import encode
+from node.base.ml.accounting import cost_of
+from node.edge.rpc import DaemonRefused
+from node.edge.rpc.actor import Actor, acting_as, caller
 from node.engine.tasks.requests import TaskResultFile
 from node.ledger.contracts import privacy, training
 from node.ledger.contracts.agreements import Operation
@@ -15,9 +18,6 @@ from node.ledger.contracts.tasks import RangeId
 from node.ledger.contracts.tasks.store import held_key
 from node.ledger.contracts.tasks.types import ItemRange, Run
 from node.ledger.contracts.training.options import NamedTerms, named_terms
-from node.ml.accounting import cost_of
-from node.operator import DaemonRefused
-from node.operator.actor import Actor, acting_as, caller
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS, job_of, propose
 from tests.tools.forgery import forging, refusal

@@ -12,6 +12,7 @@ from node.app.consent.entries.job_results import ended_results
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.core.permits import Journal, Kind, Name
 from node.core.permits.slots import PinSlot, ResultSlot
 from node.engine.exchange.requests import ask_for
@@ -19,7 +20,6 @@ from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetchi
 from node.ledger.contracts import access, privacy, sharing, studies, training
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
-from node.ml.ports import LearnerError
 from tests.members.test_validation import RECIPE, train
 from tests.tools.forged_sharing import DATA, owner, upgrade
 from tests.tools.forgery import forging, refusal

@@ -10,10 +10,10 @@ from node.app.consent.entries.grant_terms import own_terms
 from node.base.codec import encode
 from node.base.messages import has_code
 from node.core.permits import Kind, Name, Refusal, Stop, gate
+from node.edge.rpc import AWAITS_SECOND, OperatorRefusal
 from node.ledger.contracts import access, agreements, resources, rules, sharing, tasks
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
-from node.operator import AWAITS_SECOND, OperatorRefusal
 from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, owner, rule_set
 from tests.tools.sharing import PURPOSE, add_rows, client, fetched, say, use_held_keys
 

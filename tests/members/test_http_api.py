@@ -19,14 +19,14 @@ from node.api import InvalidArgument, Member
 from node.api.http.methods import BODY_BYTES_MAX, PREFIX, http_method, path_of
 from node.api.shapes import Job, Study
 from node.api.statistics.result_pages import verify_result
+from node.app.authoring.files.jobfile import JobFile
+from node.app.authoring.files.studyfile import new_study, study_text
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.users import Users
-from node.authoring.files.jobfile import JobFile
-from node.authoring.files.studyfile import new_study, study_text
+from node.app.operations.arguments import Texts
+from node.app.operations.table import http_methods
+from node.edge.rpc.actor import Actor, acting_as
 from node.ledger.protocol import LATEST
-from node.operations.arguments import Texts
-from node.operations.table import http_methods
-from node.operator.actor import Actor, acting_as
 from node.tables import file_source
 from node.testing.cluster import Cluster
 from node.web.api.operations import HANDLERS

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from node.analytics.spec.formula.models import cox_query, glm_query, with_options
+from node.app.documents.result_page import verify_page
 from node.core.permits import EgressPolicy
-from node.documents.result_page import verify_page
 from tests.members.test_exact_studies import start_exact
 from tests.members.test_web_studies import write_genesis
 from tests.tools.sharing import client

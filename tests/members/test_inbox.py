@@ -17,6 +17,7 @@ from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.daemon.applicants import Applicants
 from node.app.daemon.inbox.reader import Inbox
 from node.app.daemon.metrics import Metrics
+from node.app.operations.table import OPERATIONS
 from node.base.ports import Writes
 from node.cli.main import lepton
 from node.core.permits import Journal, Kind, Name, Stop
@@ -25,7 +26,6 @@ from node.edge.transport import free_port
 from node.ledger.contracts import access, agreements, sharing
 from node.ledger.contracts.access import Operation
 from node.ledger.memory import MemoryState
-from node.operations.table import OPERATIONS
 from node.testing.cluster import Cluster, ClusterMember
 from node.web.notifications.events import current_events
 from tests.members.test_metrics import scrape

@@ -19,6 +19,7 @@ from node.core.permits import Output, Refusal
 from node.core.permits.egress import NO_LIMITS
 from node.core.permits.slots import InputSlot
 from node.core.permits.status import USABLE
+from node.edge.rpc import DaemonRefused
 from node.engine.training.algorithms.evaluation import ModelEvaluation
 from node.engine.training.models import Models
 from node.engine.training.requests import ModelRequest
@@ -29,7 +30,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training.options import ProposeJob
 from node.ledger.contracts.training.types import Proposed
 from node.ledger.errors import Unprovable
-from node.operator import DaemonRefused
 from node.testing.cluster import Cluster
 from tests.members.test_figures import RECIPE, write_rows
 from tests.members.test_folder_programs import client_of

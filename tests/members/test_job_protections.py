@@ -6,12 +6,12 @@ import json
 import pytest
 
 from node.api import DaemonRefused, Member
-from node.authoring.files.job_proposal import JobFileError
+from node.app.authoring.files.job_proposal import JobFileError
 from node.base.codec import encode
+from node.base.ml.accounting import cost_of
 from node.cli.jobs.metrics import print_metrics
 from node.cli.jobs.terms import print_job
 from node.ledger.contracts.training import Approve, JobTerms, ProposeJob
-from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.tools.sharing import add_rows, say

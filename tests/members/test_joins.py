@@ -12,10 +12,10 @@ from node.app.folder.vaults import registration
 from node.base.errors import ExplainedError
 from node.cli.main import lepton
 from node.core.permits import Kind, Name, Refusal
+from node.edge.rpc import OperatorRefusal
 from node.engine.transfer.requests import EnvelopeRequest
 from node.ledger.contracts import access
 from node.ledger.contracts.agreements import Operation
-from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_exact_studies import ACCEPT, EXACT
 from tests.members.test_opt_out import owner

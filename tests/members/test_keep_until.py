@@ -9,14 +9,14 @@ import pytest
 from node.api import InvalidArgument, Member
 from node.api.remote import RemoteMember
 from node.api.remote.errors import Forbidden
+from node.app.authoring.files.job_proposal import JobFileError
 from node.app.consent.entries.deadlines import open_deadlines
-from node.authoring.files.job_proposal import JobFileError
+from node.app.text.keep_until import end_of
 from node.base.names import Instant
-from node.common.keep_until import end_of
+from node.edge.rpc import DaemonRefused, OperatorRefusal
 from node.engine.training.starts import stage_start
 from node.ledger.contracts.about import About
 from node.ledger.contracts.studies.store import about_key
-from node.operator import DaemonRefused, OperatorRefusal
 from node.web.notifications.events import current_events
 from tests.members.test_purge import JOB, containing, events, models_of, named_after, stored
 from tests.members.test_web import dashboard

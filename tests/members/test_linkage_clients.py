@@ -11,8 +11,8 @@ from typer.testing import CliRunner
 from node.api import DaemonRefused, InvalidArgument, Member
 from node.api.remote import Forbidden, RemoteMember
 from node.cli.main import lepton
-from node.operator import AWAITS_SECOND
-from node.operator.actor import Actor, acting_as
+from node.edge.rpc import AWAITS_SECOND
+from node.edge.rpc.actor import Actor, acting_as
 from node.testing.cluster import Cluster
 from node.web.notifications.events import current_events
 from tests.members.test_two_approvers import events

@@ -8,6 +8,7 @@ import shutil
 
 import pytest
 
+from node.analytics.linkage.errors import LinkageError
 from node.api.datasets.uses import uses_of
 from node.app.consent.entries.linkages import RESTORED, name_of
 from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
@@ -16,10 +17,9 @@ from node.app.folder.first_approvals import FirstApprovals
 from node.base.codec import encode
 from node.base.crypto import open_sealed_with_any
 from node.core.permits import Stop
+from node.edge.rpc import AWAITS_SECOND, OperatorRefusal
+from node.edge.rpc.actor import Actor, acting_as
 from node.ledger.contracts import linkages, membership, privacy
-from node.linkage.errors import LinkageError
-from node.operator import AWAITS_SECOND, OperatorRefusal
-from node.operator.actor import Actor, acting_as
 from node.testing.cluster import WAIT_S
 from tests.members.test_opt_out import owner
 from tests.tools.forgery import refusal

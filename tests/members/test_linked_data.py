@@ -9,14 +9,14 @@ import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
+from node.analytics.linkage.client import LinkageWorker
+from node.analytics.linkage.ids import read_ids
 from node.app.consent.datasets.linkage_results import Matches
 from node.app.consent.entries.linkages import Choices, IdSource
 from node.app.folder.vaults import registration
 from node.base.errors import ExplainedError
 from node.edge.vault import Version
 from node.ledger.contracts.linkages import IdField, IdKind, Purpose, Terms
-from node.linkage.client import LinkageWorker
-from node.linkage.ids import read_ids
 from node.tables import TableSource, file_source, open_rows, parse_read_as
 from node.testing.cluster import Cluster
 from tests.members.test_opt_out import owner

@@ -3,9 +3,9 @@
 import shutil
 
 from node.app.folder.live import copy_notice, mark_restored
+from node.edge.rpc import PENDING
 from node.ledger.contracts import replicas
 from node.ledger.contracts.contract import view
-from node.operator import PENDING
 from node.testing.cluster import Cluster
 from tests.tools.sharing import add_rows, client
 

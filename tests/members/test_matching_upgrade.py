@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from node.app.consent.lifecycle.stored_approvals import read_selection
-from node.operator import OperatorRefusal
+from node.edge.rpc import OperatorRefusal
 from tests.members.test_approved_terms import shown_study
 from tests.tools.coded_rows import LOGISTIC, job_of
 from tests.tools.study_cluster import PLAN, study_cluster, write_rows

@@ -9,9 +9,9 @@ import pytest
 
 from node._proto import operator_pb2
 from node.api import DaemonRefused, InvalidArgument, Member
+from node.edge.rpc import OperatorClient
+from node.edge.rpc.socket import socket_path
 from node.learning.spec.modelfile import open_model
-from node.operator import OperatorClient
-from node.operator.socket import socket_path
 from tests.members.test_web import approve_job, served
 from tests.members.test_web_jobs import proposed
 from tests.tools.coded_rows import LOGISTIC, TREES, coded_rows, job_of

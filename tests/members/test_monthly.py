@@ -17,9 +17,9 @@ from node.base.codec import decode
 from node.base.messages import has_code
 from node.core.permits import Kind, Name, Stop
 from node.core.permits.journal import quota_account
+from node.edge.rpc import AWAITS_SECOND
 from node.ledger.contracts import schemas, studies
 from node.ledger.contracts.studies.types import Study
-from node.operator import AWAITS_SECOND
 from tests.members.test_opt_out import owner, table
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed, write_genesis

@@ -13,8 +13,8 @@ from node.app.folder.login import Login, publish
 from node.app.folder.notification_settings import Notifications
 from node.app.folder.settings import Settings, write_settings
 from node.base.codec import encode
+from node.edge.rpc import OperatorServer
 from node.ledger.contracts.training import JobTerms, Withdraw
-from node.operator import OperatorServer
 from node.testing.cluster import Cluster
 from node.web.notifications import notifier
 from tests.tools.proposals import encoded_proposal

@@ -10,13 +10,13 @@ from node.api import InvalidArgument
 from node.app.consent.entries.offers import offer_versions
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
+from node.base.sandbox import sandbox
 from node.core.permits import Kind, Refusal
 from node.core.tasks import refusals
 from node.edge.compute.worker import Worker
 from node.ledger.contracts import resources, tasks
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.resources import Amount, Offer
-from node.programs import sandbox
 from node.testing.cluster import Cluster
 from tests.tools.forgery import forging
 from tests.tools.sharing import client, use_held_keys

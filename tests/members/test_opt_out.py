@@ -22,13 +22,13 @@ from node.app.folder.settings import Settings, write_settings
 from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.ports import LinkError
+from node.edge.rpc import AWAITS_SECOND
 from node.edge.vault import open_source
 from node.engine.exchange.requests import ask_for
 from node.engine.transfer.requests import ChunksRequest, DigestsRequest, EnvelopeRequest, Fetching
 from node.ledger.contracts import sharing, tasks, training
 from node.ledger.contracts.access import Operation
 from node.ledger.contracts.contract import view
-from node.operator import AWAITS_SECOND
 from node.testing.cluster import Cluster
 from node.web.notifications.events import current_events
 from tests.members import test_person_budgets as budgets

@@ -3,9 +3,9 @@
 import pytest
 
 from node.api import DaemonRefused, InvalidArgument
+from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
-from node.operator import OperatorRefusal
 from tests.members.test_opt_out import DATA, DESCRIPTION, assert_results_lack, ids_in, owner, start_on_data_set, table
 from tests.tools.sharing import add_rows, held_vault
 from tests.tools.study_cluster import rows_of, study_cluster

@@ -9,10 +9,10 @@ from typer.testing import CliRunner
 
 from node.app.consent.datasets.exclusions import require_no_retired_copy
 from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy
+from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.core.permits import Kind
-from node.ml.ports import LearnerError
-from node.operator import OperatorRefusal
+from node.edge.rpc import OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_exports import write_parts
 from tests.members.test_opt_out import DESCRIPTION, owner, table

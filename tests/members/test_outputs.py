@@ -11,11 +11,11 @@ from node.api import InvalidArgument, Member
 from node.app.daemon.tracking.tensorboard import EVENT_FILE
 from node.app.jobs.failing import fails_everywhere
 from node.cli.jobs.status import Notices, job_state
+from node.edge.rpc import DaemonRefused
 from node.edge.vault import SourceRefused
-from node.operator import DaemonRefused
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
-from tests.unit.programs.test_bundle import write
+from tests.unit.base.sandbox.test_bundle import write
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 

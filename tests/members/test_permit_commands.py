@@ -23,11 +23,11 @@ from node.base.ports import PeerRefused
 from node.base.types import OrgId
 from node.cli.main import lepton
 from node.core.permits import Kind, Name, Permit, Stop
+from node.edge.rpc import AWAITS_SECOND
 from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import access, agreements, privacy, replicas, rules
 from node.ledger.contracts.access import Operation
 from node.ledger.overlay import Overlay
-from node.operator import AWAITS_SECOND
 from node.testing.cluster import Cluster
 from node.web.i18n import Translations
 from node.web.notifications.events import current_events

@@ -4,11 +4,11 @@ import pytest
 
 from node.api import InvalidArgument, Member
 from node.app.consent.lifecycle.store import journal_of
+from node.base.ml.accounting import DEFAULT_DELTA, cost_of
 from node.core.permits import Kind, Name, Permit
+from node.edge.rpc import DaemonUnreachable
 from node.ledger.contracts import access, privacy, rules
 from node.ledger.contracts.access import Operation
-from node.ml.accounting import DEFAULT_DELTA, cost_of
-from node.operator import DaemonUnreachable
 from node.testing.cluster import Cluster
 from tests.members.test_opt_out import owner
 from tests.members.test_permit_commands import DATA, M1, M2, command, granted, only, stop_locally

@@ -9,14 +9,14 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import DaemonRefused, InvalidArgument
+from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.consent.datasets.approved_data import ApprovedRows
-from node.authoring.files.job_proposal import JobFileError, JobProposal
+from node.base.ml.accounting import cost_of
 from node.base.types import ZERO_DIGEST, OrgId
 from node.cli.main import lepton
 from node.ledger.audit import rows as audit_rows
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Aggregation, Approve, JobOptions, JobState, JobTerms, Used, job
-from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.tools.proposals import proposal

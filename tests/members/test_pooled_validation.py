@@ -10,7 +10,7 @@ import torch
 
 import lepton
 from node.api.model_cards import verify_card
-from node.authoring.drafts.script import draft_script
+from node.app.authoring.drafts.script import draft_script
 from node.cli.jobs.metrics import print_metrics
 from node.cli.jobs.watch import _watch_until_ended
 from node.testing.cluster import Cluster

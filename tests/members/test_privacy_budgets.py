@@ -7,6 +7,7 @@ import pytest
 
 from node.api import DaemonRefused, InvalidArgument, NotAccepted
 from node.base.codec import encode
+from node.base.ml.accounting import cost_of
 from node.base.ports import LinkError
 from node.base.types import ZERO_DIGEST, OrgId
 from node.engine.exchange.requests import ask_for
@@ -18,7 +19,6 @@ from node.ledger.contracts.access import Fetch, store
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Aggregation, Approve, JobTerms, Stop, Used, job
-from node.ml.accounting import cost_of
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.proposals import proposal
 from tests.tools.sharing import PURPOSE, add_rows, client, fetched, grant, say

@@ -10,7 +10,7 @@ from node.analytics.errors import AnalyticsError
 from node.api import InvalidArgument, Member, NotAccepted
 from node.api.errors import QueryPending
 from node.api.remote import RemoteMember
-from node.documents.result_page import verify_page
+from node.app.documents.result_page import verify_page
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import write_genesis

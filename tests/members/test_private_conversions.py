@@ -3,7 +3,7 @@
 import pytest
 from pyarrow import parquet
 
-from node.operator import OperatorRefusal
+from node.edge.rpc import OperatorRefusal
 from tests.members.test_exports import write_parts
 from tests.members.test_opt_out import DESCRIPTION, owner
 from tests.members.test_private_studies import HONEST, PLAN, ROWS, approve, table_of

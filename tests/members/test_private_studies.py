@@ -16,18 +16,18 @@ from node.analytics.spec.query import LATEST_VERSION
 from node.analytics.spec.recipe import encode_recipe
 from node.api import DaemonRefused, InvalidArgument
 from node.api.study.text import PRIVATE_LIMITS, RISKS
+from node.app.documents.auditfile import readable_audit
+from node.base.ml.accounting import cost_of
 from node.base.ports import LinkError
 from node.cli.main import lepton
 from node.core.permits import EgressPolicy
-from node.documents.auditfile import readable_audit
+from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.engine.training.egress import study_violations
 from node.engine.training.files import input_name
 from node.engine.training.requests import LeavesRequest
 from node.ledger.audit import rows as audit_rows
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.studies import PrivacyLimit
-from node.ml.accounting import cost_of
-from node.operator import OperatorRefusal, StudyOptions
 from tests.members.test_opt_out import owner
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed

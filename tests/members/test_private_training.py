@@ -6,14 +6,14 @@ import re
 import numpy as np
 import pytest
 
-from node.authoring.files.jobfile import read_proposal
+from node.app.authoring.files.jobfile import read_proposal
 from node.base.errors import ExplainedError
+from node.base.ml.accounting import cost_of
 from node.core.averaging.fedavg import flat
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import JobState
 from node.ledger.contracts.training.weights import accurate_weights_of
 from node.ledger.protocol import LATEST
-from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import M1, M2, job_of
 from tests.tools.sharing import PURPOSE, add_rows, client

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from node.app.authoring.files.job_proposal import JobProposal
 from node.app.jobs.continuation import continued
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
-from node.authoring.files.job_proposal import JobProposal
+from node.edge.rpc import OperatorRefusal
 from node.engine.training.starts import STARTS
 from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import builtin_programs
@@ -21,7 +22,6 @@ from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.model import load
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
-from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 
 pytestmark = pytest.mark.slow

@@ -15,14 +15,14 @@ from node.analytics.spec.descriptive import Count, Table1
 from node.api import InvalidArgument, Member
 from node.api.oversight import purging
 from node.api.training.validation import validation_query
+from node.app.authoring.drafts.script import draft_script
 from node.app.daemon.purge import purger
 from node.app.folder.program_files import job_logs
-from node.authoring.drafts.script import draft_script
 from node.base.codec import decode
+from node.edge.rpc import DaemonRefused, OperatorRefusal
 from node.engine.training.starts import stage_start
 from node.ledger.contracts.studies.store import study_key
 from node.ledger.contracts.studies.types import Study
-from node.operator import DaemonRefused, OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, WAIT_S, finished, start

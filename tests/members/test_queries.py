@@ -16,11 +16,11 @@ from node.analytics.spec.formula.models import glm_query
 from node.analytics.sums.state import Transcript, encode_state
 from node.base.ports import PeerRefused
 from node.core.scheduling.scheduler import QUERIES_AT_ONCE_MAX
+from node.edge.rpc import OperatorRefusal
 from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
-from node.operator import OperatorRefusal
 from tests.tools.approvals import pending_at
 from tests.tools.proposals import proposal
 from tests.tools.study_cluster import ANALYST, COUNT, WAIT_S, rows_of, study_cluster

@@ -7,8 +7,8 @@ from node.app.consent.entries.spending import missed_releases
 from node.app.consent.lifecycle.store import journal_of
 from node.core.permits import Journal, Kind, Name, Stop
 from node.core.permits.slots import InputSlot
+from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts.training import JobState
-from node.operator import OperatorRefusal
 from tests.members.test_approved_terms import propose_job
 from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.tools.approvals import lose_approval

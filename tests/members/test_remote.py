@@ -16,10 +16,10 @@ from typer.testing import CliRunner
 import lepton
 from node.api import InvalidArgument, Member, NotAccepted, QueryBlocked
 from node.api.remote import Forbidden, RemoteMember, Unauthorized
+from node.app.authoring.drafts.script import draft_script
 from node.app.folder.settings import read_settings, write_settings
 from node.app.folder.users import Users
 from node.app.tasks.allowlist import ProgramRefused, Programs
-from node.authoring.drafts.script import draft_script
 from node.base.errors import ExplainedError
 from node.cli.main import lepton as cli
 from node.learning.spec.modelfile import write_start

@@ -14,12 +14,12 @@ from node.api.remote import Forbidden, RemoteMember
 from node.app.tasks.submissions import Submissions
 from node.base.errors import ExplainedError
 from node.base.extras import COMPLETE_MODULES
+from node.base.sandbox import sandbox
 from node.edge.compute.local import LocalEngine
 from node.edge.compute.worker import Worker
 from node.edge.storage import KeyName
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import view
-from node.programs import sandbox
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import raw, signed_in

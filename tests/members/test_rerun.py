@@ -9,8 +9,8 @@ import pytest
 
 from node.api import DaemonRefused, InvalidArgument, Member
 from node.api.remote import RemoteMember
+from node.app.documents.result_page import verify_page
 from node.app.folder.users import Users
-from node.documents.result_page import verify_page
 from node.edge.storage import read_genesis
 from tests.members.test_private_clients import private_study, spent_percent
 from tests.members.test_remote import server

@@ -9,9 +9,9 @@ from node.app.admin.doctor.gather import gather
 from node.app.admin.doctor.registry import examine
 from node.core.permits import Kind, Name, Refusal
 from node.core.permits.journal import data_account
+from node.edge.rpc.actor import Actor, acting_as
 from node.ledger.contracts import access, agreements, privacy, rules
 from node.ledger.contracts.contract import view
-from node.operator.actor import Actor, acting_as
 from tests.tools.forged_sharing import DATA, owner, rule_set
 from tests.tools.sharing import PURPOSE, add_rows, client, say
 

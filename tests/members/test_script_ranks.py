@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 import torch
 
-from node.authoring.drafts.script import draft_script
+from node.app.authoring.drafts.script import draft_script
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import finished, outputs

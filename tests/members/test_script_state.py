@@ -5,9 +5,9 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from node.authoring.drafts.script import draft_script
+from node.app.authoring.drafts.script import draft_script
 from node.base.errors import ExplainedError
-from node.programs.environments import Environment
+from node.base.sandbox.environments import Environment
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, finished, outputs

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 import torch
 
-from node.authoring.drafts.script import draft_script
+from node.app.authoring.drafts.script import draft_script
 from node.engine.training.initial_sums import InitialSums
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view

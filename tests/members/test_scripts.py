@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from node.api import InvalidArgument
-from node.authoring.drafts.script import draft_script
+from node.app.authoring.drafts.script import draft_script
 from node.engine.training.files import read_finished
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of

@@ -18,6 +18,7 @@ from node.base.ports import PeerRefused
 from node.core.averaging.chained import Advance, Contribute, Store
 from node.core.averaging.chained.sealed import SealedAttempt
 from node.core.permits.slots import SealSlot
+from node.edge.rpc import OperatorRefusal
 from node.engine.training import chained
 from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.files import model_path
@@ -28,7 +29,6 @@ from node.ledger.contracts.studies.store import levels_key
 from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
 from node.ledger.contracts.training.state_keys import job_key, round_key
 from node.ledger.contracts.training.types import Job
-from node.operator import OperatorRefusal
 from tests.members import test_private_studies as private
 from tests.tools.forgery import forging
 from tests.tools.study_cluster import ANALYST, PLAN, WAIT_S, Hold, rows_of, study_cluster, write_rows

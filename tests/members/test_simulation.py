@@ -6,8 +6,8 @@ import json
 import numpy as np
 import pytest
 
-from node.authoring.drafts.script import draft_script
-from node.local.plan import SCENARIOS
+from node.app.authoring.drafts.script import draft_script
+from node.app.practice.plan import SCENARIOS
 from tests.tools.scripts import write_data, write_script
 from tests.tools.simulated_jobs import assert_same_model, make_reproducible
 from tests.tools.tree_jobs import COLUMNS, HEADER, LABELS, tree_job, tree_rows

@@ -11,6 +11,7 @@ from node.app.consent.exits.requests import WITHOUT_ROWS
 from node.app.consent.kinds.registry import METHODS
 from node.app.consent.lifecycle.store import journal_of
 from node.base.codec import encode
+from node.base.ml.accounting import cost_of
 from node.base.ports import LinkError
 from node.core.permits import Kind, Name, Output, Refusal, Stop
 from node.core.permits.egress import NO_LIMITS
@@ -23,7 +24,6 @@ from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.privacy import SetBudget
 from node.ledger.contracts.registry import CONTRACTS
-from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
 from tests.members.test_private_studies import LIMIT, count_draws, spent, start
 from tests.tools.sharing import client

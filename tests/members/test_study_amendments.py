@@ -4,8 +4,8 @@ import html
 
 import pytest
 
+from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.ledger.contracts import studies
-from node.operator import OperatorRefusal, StudyOptions
 from tests.members.test_web import dashboard
 from tests.tools.approvals import lose_approval
 from tests.tools.sharing import add_rows, client

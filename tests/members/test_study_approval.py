@@ -7,9 +7,9 @@ from node.analytics.sums.state import salt_line
 from node.app.daemon.studies.agent import DATA_UNUSABLE
 from node.app.daemon.studies.data import IDLE_MS
 from node.core.permits import EgressPolicy
+from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.engine.training.algorithms.statistics import OWN_CELLS
 from node.ledger.contracts import studies
-from node.operator import OperatorRefusal, StudyOptions
 from tests.tools.approvals import approvals_of, pending_at
 from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import ANALYST, WAIT_S, rows_of, study_cluster, write_rows

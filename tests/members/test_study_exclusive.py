@@ -11,10 +11,10 @@ from node.api import InvalidArgument, Member
 from node.api.remote import Forbidden, RemoteMember
 from node.base.messages import has_code
 from node.cli.main import lepton
+from node.edge.rpc import AWAITS_SECOND, OperatorRefusal, StudyOptions
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies.types import Study
-from node.operator import AWAITS_SECOND, OperatorRefusal, StudyOptions
 from tests.members.test_remote import write_table
 from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.members.test_web import dashboard

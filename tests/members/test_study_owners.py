@@ -7,8 +7,8 @@ from typer.testing import CliRunner
 
 from node.api import InvalidArgument
 from node.cli.main import lepton
+from node.edge.rpc import DaemonRefused, OperatorRefusal
 from node.ledger.contracts import studies
-from node.operator import DaemonRefused, OperatorRefusal
 from tests.members.test_web import dashboard
 from tests.tools.approvals import lose_approval
 from tests.tools.sharing import client, use_held_keys

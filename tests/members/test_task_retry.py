@@ -2,9 +2,9 @@
 
 import pytest
 
+from node.edge.rpc import DaemonRefused
 from node.edge.storage import KeyName
 from node.ledger.contracts.agreements import Operation
-from node.operator import DaemonRefused
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS
 from tests.tools.sharing import PURPOSE, add_rows, client, grant

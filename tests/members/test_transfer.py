@@ -15,6 +15,7 @@ from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.ports import LinkError
 from node.base.types import Digest, OrgId
+from node.edge.rpc import OperatorRefusal
 from node.edge.storage import KeyName
 from node.edge.vault import Busy, Vault, VaultError, Version, open_source
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
@@ -27,7 +28,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.membership import Leave, Remove, Support
 from node.ledger.contracts.replicas import NAME, Release, Replicate, replica
 from node.ledger.contracts.sharing import Authorize, Unauthorize
-from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster, ClusterMember
 
 DATA = "m1/rows"

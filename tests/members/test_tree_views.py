@@ -11,11 +11,11 @@ from node.api.model_cards import verify_card
 from node.app.admin.daemon_status import daemon_info
 from node.app.daemon.metrics import _quality
 from node.app.folder.program_files import job_outputs
+from node.app.text.disclosures import LEARN_HISTOGRAMS
 from node.cli.admin.status import _status_rows
 from node.cli.jobs.boosting import print_losses
 from node.cli.jobs.terms import print_job
 from node.cli.jobs.watch import _watch_until_ended
-from node.common.disclosures import LEARN_HISTOGRAMS
 from node.learning.spec.modelfile import open_forest
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard

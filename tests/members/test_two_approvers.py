@@ -15,7 +15,10 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.users import Users
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.base.types import ZERO_DIGEST, OrgId
+from node.edge.rpc import AWAITS_SECOND
+from node.edge.rpc.actor import Actor, acting_as
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import Outcome as ItemOutcome
 from node.engine.tasks.documents import write_results
@@ -23,9 +26,6 @@ from node.ledger.contracts import access, agreements, privacy, sharing, studies,
 from node.ledger.contracts.rules import Deploy
 from node.ledger.contracts.rules.types import Otherwise, Outcome, RuleSet
 from node.ledger.contracts.tasks import RangeId
-from node.ml.ports import LearnerError
-from node.operator import AWAITS_SECOND
-from node.operator.actor import Actor, acting_as
 from node.web.notifications.events import current_events
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in

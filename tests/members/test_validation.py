@@ -8,7 +8,7 @@ import pytest
 from sklearn.metrics import brier_score_loss, roc_auc_score
 
 from node.api.training.validation import validation_query
-from node.authoring.files.job_proposal import JobProposal
+from node.app.authoring.files.job_proposal import JobProposal
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import held_out_mask
 from node.learning.evaluation.predict import predict

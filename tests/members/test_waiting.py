@@ -12,16 +12,16 @@ import pytest
 from node.api import InvalidArgument, Member
 from node.app.daemon.work_metrics import latest_score, leases_by_role
 from node.app.formats.invites import code_of
+from node.base.ml.ports import LearnerError
 from node.base.ports import LinkError
 from node.base.types import Digest
 from node.core.transfer import ChunkSource
+from node.edge.rpc import OperatorServer
 from node.edge.storage import write_card
 from node.engine.exchange import PIECE_BYTES, Served
 from node.engine.tasks.requests import TaskInput, TaskResult
 from node.engine.training.requests import ModelRequest
 from node.learning.spec.modelfile import open_model, write_model
-from node.ml.ports import LearnerError
-from node.operator import OperatorServer
 from node.testing.cluster import Cluster, ClusterMember
 from tests.members.test_figures import RECIPE, shown, write_rows
 from tests.tools.approvals import pending_at

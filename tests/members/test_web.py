@@ -15,15 +15,15 @@ import pytest
 from node import __version__
 from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder, Settings, SettingsError, Web, write_settings
+from node.app.practice.plan import read_scenario
 from node.base.codec import encode
 from node.base.types import ZERO_DIGEST, OrgId
+from node.edge.rpc import OperatorServer
 from node.ledger.contracts.access import Ask, Grant
 from node.ledger.contracts.agreements import Operation, Terms
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose
 from node.ledger.contracts.training import Approve, JobTerms, Leave
-from node.local.plan import read_scenario
-from node.operator import OperatorServer
 from node.testing.cluster import Cluster
 from node.web import Dashboard, uploads
 from node.web.staging import StagingDirectory

@@ -15,9 +15,9 @@ from typer.testing import CliRunner
 from node.api.tasks import Tasks, Waiting
 from node.app.folder.settings import SettingsError, Web
 from node.app.folder.users import Users
+from node.app.operations.table import form_actions
 from node.cli.main import lepton
 from node.ledger.contracts.training import JobTerms
-from node.operations.table import form_actions
 from node.web import access_log, guard, pages, server
 from tests.members.test_web import Browser, served
 from tests.tools.proposals import encoded_proposal

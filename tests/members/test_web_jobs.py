@@ -5,12 +5,12 @@ import html
 import json
 import re
 
+from node.app.authoring.files.job_proposal import JobProposal
 from node.app.folder.program_files import job_logs, shared_store
-from node.authoring.files.job_proposal import JobProposal
+from node.app.practice.plan import SCENARIOS, read_scenario
+from node.base.sandbox.bundle import pack
 from node.ledger.contracts.training import Aggregation, JobOptions, JobTerms
 from node.ledger.protocol import LATEST
-from node.local.plan import SCENARIOS, read_scenario
-from node.programs.bundle import pack
 from node.web.jobs import LOG_LINES_MAX
 from tests.members.test_web import EVIL, approve_job, served
 from tests.members.test_web_access import signed_in

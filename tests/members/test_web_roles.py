@@ -9,10 +9,10 @@ import pytest
 
 from node.api import Member
 from node.app.folder.users import Users
+from node.app.operations.roles import ROLES
+from node.app.operations.table import OPERATIONS, form_actions, http_methods
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose
-from node.operations.roles import ROLES
-from node.operations.table import OPERATIONS, form_actions, http_methods
 from node.testing.cluster import Cluster
 from node.web import pages, permissions, server
 from tests.members.test_validation import RECIPE

@@ -21,10 +21,10 @@ from node.app.folder.first_approvals import Decision
 from node.app.folder.oidc_settings import Oidc
 from node.app.folder.settings import Folder, Network, Settings
 from node.app.folder.users import Users
+from node.app.operations.roles import ROLES
 from node.cli.main import lepton
-from node.operations.roles import ROLES
-from node.operator import OperatorRefusal
-from node.operator.actor import Actor, acting_as
+from node.edge.rpc import OperatorRefusal
+from node.edge.rpc.actor import Actor, acting_as
 from node.testing.cluster import Cluster
 from node.web import access_log, pages, sessions
 from tests.members.test_web import EVIL, Browser, dashboard, served

@@ -20,11 +20,11 @@ from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.cli.admin.status import _status_rows
 from node.cli.main import lepton
+from node.edge.rpc import DaemonUnreachable
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
 from node.ledger.contracts.access import Operation, Revoke
 from node.ledger.contracts.contract import view
-from node.operator import DaemonUnreachable
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.members.test_withdrawal_outages import LOGISTIC, network_job

@@ -17,7 +17,7 @@ from tests.unit.analytics.queries.regression.tables import Study, patients
 
 pytestmark = pytest.mark.filterwarnings("ignore:::(statsmodels|lifelines|patsy|formulaic|pandas)")
 
-SCENARIOS = Path(__file__).resolve().parents[2] / "node" / "local" / "scenarios"
+SCENARIOS = Path(__file__).resolve().parents[2] / "node" / "app" / "practice" / "scenarios"
 FAMILIES = {"gaussian": sm.families.Gaussian, "binomial": sm.families.Binomial, "poisson": sm.families.Poisson}
 
 

@@ -17,14 +17,14 @@ import pytest
 from huggingface_hub import hf_hub_download
 from PIL import Image
 
+from node.app.authoring.files.jobfile import read_proposal
 from node.app.folder.settings import Folder
 from node.app.jobs.proposal import ready_to_propose
+from node.app.practice.plan import SCENARIOS
 from node.app.tasks.allowlist import Programs
-from node.authoring.files.jobfile import read_proposal
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.ledger.protocol import LATEST
-from node.local.plan import SCENARIOS
 from node.testing.processes import ProcessCluster
 
 ORGS = ("east", "north", "south", "west")

@@ -7,12 +7,12 @@ from types import SimpleNamespace
 import pytest
 
 from node.api import Member
+from node.app.documents.result_page import verify_page
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.app.folder.users import Users
-from node.documents.result_page import verify_page
+from node.app.practice.processes import ProcessCluster
 from node.edge.storage.genesis import read_genesis
-from node.local.processes import ProcessCluster
 from tests.members.test_private_clients import private_study
 from tests.tools.remote_user import token_of
 

@@ -4,7 +4,7 @@ import json
 import re
 from pathlib import Path
 
-from node.authoring.files.jobfile import JobFile
+from node.app.authoring.files.jobfile import JobFile
 from node.base.errors import ExplainedError
 from tests.recordings.transcript import Transcript
 

@@ -18,7 +18,7 @@ import pytest
 from node.api import Member
 from node.cli.basics import console
 from node.cli.main import main
-from node.operator import OperatorServer
+from node.edge.rpc import OperatorServer
 from node.testing.cluster import Cluster
 
 HERE = Path(__file__).parent

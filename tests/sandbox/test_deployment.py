@@ -13,12 +13,12 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.admin.doctor import Severity, examine, gather
+from node.base.sandbox.sandbox_failure import MASKED_PROC, NVIDIA_PROC
 from node.cli.main import lepton
-from node.operator.socket import socket_path
-from node.programs.sandbox_failure import MASKED_PROC, NVIDIA_PROC
+from node.edge.rpc.socket import socket_path
 
 UNIT = Path(__file__).resolve().parents[2] / "deploy" / "lepton.service"
-PROBE = "import json; from node.programs.sandbox import why_not; print(json.dumps(why_not()))"
+PROBE = "import json; from node.base.sandbox.sandbox import why_not; print(json.dumps(why_not()))"
 FUNCTIONS = """
 read_only() { mount --rbind "$1" "$1"; mount -o remount,bind,ro "$1"; }
 hide_file() { [ ! -e "$1" ] || mount --bind /dev/null "$1"; }

@@ -4,9 +4,9 @@ import asyncio
 import json
 import random
 
+from node.app.authoring.files.job_proposal import JobProposal
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
-from node.authoring.files.job_proposal import JobProposal
 from node.learning.program.catalog import builtin_programs
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobOptions, JobTerms

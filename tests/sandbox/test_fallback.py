@@ -4,9 +4,9 @@ import pytest
 
 from node.app.folder.settings import Learning, Settings
 from node.app.tasks.engines import cluster_of, engine_of
+from node.base.ml.ports import LearnerError
 from node.base.work import Resources, WorkProgram, WorkRange
 from node.edge.compute.settings import Compute
-from node.ml.ports import LearnerError
 from tests.sandbox.test_isolation import data, tried  # noqa: F401
 
 DASK = Compute(cluster="distributed.LocalCluster", arguments={"n_workers": 1}, cpu=1, memory_mb=1000)

@@ -13,11 +13,11 @@ from node.app.folder.program_files import hidden_paths
 from node.app.folder.settings import Folder, Settings, write_settings
 from node.app.tasks.allowlist import local_learner
 from node.app.tasks.engines import engine_of
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.sandbox import SandboxError, confine
 from node.base.work import Resources, WorkProgram, WorkRange
 from node.edge.compute.local import LocalEngine
 from node.learning.worker.one_shot import try_program
-from node.ml.ports import LearnerError
-from node.programs.sandbox import SandboxError, confine
 from tests.sandbox.test_isolation import data, recipe  # noqa: F401
 from tests.tools.environments import create_environment
 

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from node.base.machine import memory_file, seal_memory_file
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.output_folder import OutputFolder
+from node.base.sandbox.sandbox import SCRATCH_BYTES_MAX, confine, why_not
 from node.base.types import Digest, OrgId
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.one_shot import try_program
 from node.learning.worker.outputs import OutputSettings
-from node.ml.ports import LearnerError
-from node.programs.output_folder import OutputFolder
-from node.programs.sandbox import SCRATCH_BYTES_MAX, confine, why_not
 
 JOB = Digest(bytes(32))
 MODEL = """

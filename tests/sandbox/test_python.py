@@ -4,10 +4,10 @@ import json
 
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.one_shot import try_program
-from node.ml.ports import LearnerError
 
 PROGRAM = """
 from __future__ import annotations

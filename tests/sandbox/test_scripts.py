@@ -5,14 +5,14 @@ import os
 
 import pytest
 
-from node.authoring.drafts.script import draft_script
-from node.authoring.files.jobfile import read_proposal
+from node.app.authoring.drafts.script import draft_script
+from node.app.authoring.files.jobfile import read_proposal
 from node.base.machine import memory_file, seal_memory_file
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.extra_files import ExtraFiles
 from node.base.types import OrgId
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.one_shot import try_program
-from node.ml.ports import LearnerError
-from node.programs.extra_files import ExtraFiles
 
 SCRIPT = """
 import os, sys, lepton, torch

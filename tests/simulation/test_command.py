@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from node.local.signals import INTERRUPTED
+from node.app.practice.signals import INTERRUPTED
 from tests.tools import ROOT
 from tests.tools.simulation import command
 from tests.tools.simulation.campaign import Campaign

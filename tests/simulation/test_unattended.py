@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from node.common.timestamps import DAY_MS
+from node.app.text.timestamps import DAY_MS
 from node.core.consensus import DateConfirmed
 from node.engine.replica import EndSilence, TwinStopped
 from tests.tools.simulation import Plan, Simulation

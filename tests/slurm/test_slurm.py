@@ -10,13 +10,13 @@ import pytest
 import torch
 
 from node.api import Member
+from node.app.authoring.drafts.script import draft_script
 from node.app.folder.settings import Folder
-from node.authoring.drafts.script import draft_script
+from node.app.practice.processes import ProcessCluster
 from node.base.work import Resources, WorkError, WorkProgram, WorkRange
 from node.edge.compute.dask.engine import DaskEngine
 from node.edge.compute.settings import Compute
 from node.engine.training.files import read_finished
-from node.local.processes import ProcessCluster
 from tests.compute.test_localcluster import first_byte, listening
 from tests.tools.ddp_script import write_ddp_script
 from tests.tools.scripts import write_data

@@ -5,12 +5,12 @@ from typing import Any
 
 import numpy as np
 
+from node.base.ml.vectors import Float32s
 from node.core.averaging.fedavg import Application, Buffers, Quantizer
 from node.core.averaging.fedavg.buffers import NO_BUFFERS
 from node.core.averaging.sum import CommittedUpdate, Layout, Packer, Result, Total, reduce_range
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s, allocate, pack24, unpack24, unpack_narrow
 from node.ledger.contracts.training import LeafHash
-from node.ml.vectors import Float32s
 
 SEED = bytes(range(32))
 

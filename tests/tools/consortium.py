@@ -14,13 +14,13 @@ from node.analytics.spec.descriptive import Count, Crosstab
 from node.analytics.spec.regression import Glm, Variable
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.procedure import Size, Sum
-from node.authoring.files.jobfile import read_proposal
+from node.app.authoring.files.jobfile import read_proposal
 from node.base.types import PROTOCOL_VERSION, Digest
+from node.edge.rpc import Outcome, StudyOptions
 from node.engine.training.algorithms import statistics
 from node.learning.spec.families import TABULAR, TREES, Family
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
-from node.operator import Outcome, StudyOptions
 from tests.tools.consortium_rows import (
     COVARIATES,
     PLAN,

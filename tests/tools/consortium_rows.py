@@ -5,7 +5,7 @@ from pathlib import Path
 
 import numpy as np
 
-from node.authoring.drafts.job import draft_from_rows
+from node.app.authoring.drafts.job import draft_from_rows
 from node.learning.evaluation.predict import judge
 from node.learning.spec.families import Family
 

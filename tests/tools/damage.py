@@ -17,11 +17,11 @@ from node.app.folder.settings import Settings, read_settings, write_settings
 from node.app.folder.vaults import write_private
 from node.base.types import Digest
 from node.cli.main import lepton
+from node.edge.rpc import OperatorServer
 from node.edge.storage.genesis import write_genesis_draft
 from node.edge.storage.identity import write_card
 from node.edge.storage.keys import write_key
 from node.ledger.contracts.sharing import Register
-from node.operator import OperatorServer
 from tests.tools.sharing import say
 
 PASSPHRASE = "several words"

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError, Statistics
 from node.base.types import OrgId
 from node.core.averaging.sum import Contribution, Integers, Layout, Total, limbs
 from node.engine.training.algorithms.interface import Algorithm, Initial, Site, State
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import TrainingRound
-from node.ml.ports import LearnerError, Statistics
 
 NAME = "exact-sum"
 LIMBS = 3

@@ -17,7 +17,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.queries.registry import computation_for
 from node.analytics.spec.query import Analysis, Query
 from node.api.statistics.result_pages import verify_result
-from node.authoring.files.studyfile import read_study_file
+from node.app.authoring.files.studyfile import read_study_file
 from node.cli.main import lepton
 from node.testing.cluster import Cluster
 from tests.members.test_http_api import Person

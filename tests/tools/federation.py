@@ -8,7 +8,9 @@ from types import SimpleNamespace
 import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from node.authoring.files.jobfile import read_proposal
+from node.app.authoring.files.jobfile import read_proposal
+from node.app.practice.plan import Scenario, Share, job_of
+from node.base.ml.metrics import Evaluation
 from node.base.types import ZERO_DIGEST
 from node.core.averaging.fedavg import Application, Dither, flat
 from node.core.averaging.sum import Layout, Total, reduce_range
@@ -27,8 +29,6 @@ from node.ledger.contracts.training.leaves import LEAF_VALUES_MAX, leaf_values, 
 from node.ledger.contracts.training.phases import exponent_after
 from node.ledger.contracts.training.weights import weights_of
 from node.ledger.protocol import LATEST
-from node.local.plan import Scenario, Share, job_of
-from node.ml.metrics import Evaluation
 from tests.tools.averaging import encode_update
 from tests.tools.poisoning import Attack
 

@@ -8,11 +8,11 @@ from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.unconfirmed import confirmation, unconfirmed
 from node.app.folder.settings import Settings, write_settings
 from node.base.codec import encode
+from node.edge.rpc.actor import Actor, acting_as
 from node.engine.transfer.requests import ChunksRequest, Fetching
 from node.ledger.contracts import access, agreements, rules
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.agreements import Operation
-from node.operator.actor import Actor, acting_as
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.forgery import forging, refusal
 from tests.tools.sharing import PURPOSE, add_rows, say

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import numpy as np
 
-from node.ml.kernels import numpy_loops
-from node.ml.kernels.selection import outcome
+from node.base.ml.kernels import numpy_loops
+from node.base.ml.kernels.selection import outcome
 
 ROOT = Path(__file__).resolve().parents[2]
 (EXTENSION,) = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["ext-modules"]

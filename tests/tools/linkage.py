@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from pathlib import Path
 
+from node.analytics.linkage.client import LinkageWorker
+from node.analytics.linkage.messages import IdTable, Step
+from node.base.sandbox.extra_files import digest_of
 from node.ledger.contracts.linkages import IdKind, Purpose
-from node.linkage.client import LinkageWorker
-from node.linkage.messages import IdTable, Step
-from node.programs.extra_files import digest_of
 
 
 def id_table(path: Path, kind: IdKind) -> IdTable:

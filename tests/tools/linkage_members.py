@@ -6,6 +6,9 @@ from unittest.mock import patch
 
 from pyarrow import parquet
 
+from node.analytics.linkage.client import LinkageWorker
+from node.analytics.linkage.errors import LinkageError
+from node.analytics.linkage.process import Worker
 from node.app.consent.datasets.linkage_results import LinkageResults
 from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
 from node.base.codec import decode
@@ -13,9 +16,6 @@ from node.base.ports import BulkRefused
 from node.edge.storage import FileSealer
 from node.engine.exchange import Server
 from node.engine.exchange.requests import Ask
-from node.linkage.client import LinkageWorker
-from node.linkage.errors import LinkageError
-from node.linkage.process import Worker
 from node.tables import TableError
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.sharing import add_rows, held_vault

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
+from node.app.documents.modelcard import OwnResults, write_card
+from node.base.ml.accounting import cost_of
 from node.base.types import CertifiedHeader, Digest
-from node.documents.modelcard import OwnResults, write_card
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import prepare, write_preprocessing
@@ -16,7 +17,6 @@ from node.ledger.contracts import access, agreements, privacy, sharing
 from node.ledger.contracts import training as t
 from node.ledger.contracts.contract import view
 from node.ledger.protocol import LATEST
-from node.ml.accounting import cost_of
 from node.testing.signing import verify_hash
 from tests.tools.society import Society
 

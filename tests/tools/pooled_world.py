@@ -2,6 +2,7 @@
 
 from fractions import Fraction
 
+from node.base.ml.metrics import Evaluation
 from node.engine.training.algorithms.pooled import PooledFedAvg
 from node.engine.training.files import read_pooled
 from node.ledger.contracts.training import (
@@ -10,7 +11,6 @@ from node.ledger.contracts.training import (
     ProposeJob,
     named_terms,
 )
-from node.ml.metrics import Evaluation
 from tests.tools.training import FakeLearner, TrainingWorld, VectorFedAvg
 
 SECURE = Aggregation(secure=True, max_update_billionths=4 * 10**9)

@@ -24,8 +24,8 @@ from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.state import Answered, encode_state, salt_line
+from node.app.documents.result_page import write_page
 from node.base.codec import encode
-from node.documents.result_page import write_page
 from node.ledger.contracts import privacy, sharing, studies
 from node.ledger.contracts import training as t
 from node.testing.signing import verify_hash

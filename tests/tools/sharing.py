@@ -10,11 +10,11 @@ from node.app.folder.settings import Settings, write_settings
 from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
+from node.edge.rpc import OperatorServer
 from node.edge.storage import KeyName
 from node.edge.vault import open_source
 from node.ledger.contracts.access import Ask, Grant
 from node.ledger.contracts.agreements import Operation
-from node.operator import OperatorServer
 from node.testing.cluster import WAIT_S, Cluster, ClusterMember
 
 PURPOSE = "tests"

@@ -12,12 +12,12 @@ from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, version_for
 from node.app.jobs.queries import ask
 from node.base.codec import encode
+from node.edge.rpc import StudyOptions
 from node.engine.exchange.requests import ask_for
 from node.engine.training.algorithms.statistics import study_of
 from node.ledger import protocol
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
-from node.operator import StudyOptions
 from node.testing.cluster import Cluster
 
 ANALYST = "analyst"

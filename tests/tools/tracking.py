@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from node.authoring.files.job_proposal import JobProposal
+from node.app.authoring.files.job_proposal import JobProposal
 from node.ledger.contracts.training import JobOptions, JobState, JobTerms, JobView
 from node.ledger.protocol import LATEST
 

@@ -19,6 +19,8 @@ from numpy.typing import NDArray
 
 from node.base.codec import decode
 from node.base.crypto import Ed25519Signer
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import Contributed, Learner, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.base.ports import BulkRefused, Entropy, LinkError, PeerRefused, Writes
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.core.averaging.fedavg import Buffers
@@ -50,8 +52,6 @@ from node.ledger.contracts.training import (
 from node.ledger.contracts.training.aggregation import OptimizerTerm
 from node.ledger.memory import MemoryState
 from node.ledger.protocol import LATEST
-from node.ml.metrics import Evaluation
-from node.ml.ports import Contributed, Learner, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.testing.contract_bench import ContractBench
 from tests.tools.job_consent import MemoryJournal, guarded, job_gate, permit_jobs
 from tests.tools.proposals import PLAIN, proposal

@@ -18,7 +18,9 @@ from typing import Any
 import numpy as np
 
 from node.api import Member
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
+from node.edge.rpc.server import OperatorServer
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.learning.spec.forest_codec import encode_forest, forest_of
 from node.learning.spec.job import JobSpec
@@ -31,8 +33,6 @@ from node.learning.worker import messages
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.process import Worker
 from node.ledger.contracts.training import JobTerms, exact_options
-from node.ml.ports import LearnerError
-from node.operator.server import OperatorServer
 from node.testing.cluster import Cluster
 from tests.tools.proposals import proposal
 from tests.tools.training import TrainingWorld

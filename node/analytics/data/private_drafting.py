@@ -20,7 +20,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import option, unknown
 from node.analytics.spec.plan import ALL, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
 from node.base.messages import Message, has_code
-from node.ml.accounting import DEFAULT_DELTA
+from node.base.ml.accounting import DEFAULT_DELTA
 from node.tables import TableSource, column_names, find_person_column, open_rows
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.redcap import ROWS_NOT_PERSONS

@@ -26,7 +26,7 @@ from node.analytics.sums.state import (
     transcript_bytes,
 )
 from node.analytics.sums.words import LIMB_BITS
-from node.ml.noise import standard_normal
+from node.base.ml.noise import standard_normal
 
 VALUE_WORDS: Final = 3
 """Signed 63 bits, which hold the sum of 2^34 rows."""

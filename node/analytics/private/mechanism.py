@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from node.analytics.private.procedure import NoisySum
 from node.analytics.sums.frame import Frame
-from node.ml.accounting import noise_multiplier
+from node.base.ml.accounting import noise_multiplier
 
 GRID_BITS: Final = 27
 """The larger of the norm and the noise's standard deviation is 2^26 to 2^27 steps of the grid."""

@@ -21,7 +21,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
 from node.base.messages import Message
-from node.ml.accounting import noise_multiplier
+from node.base.ml.accounting import noise_multiplier
 
 T = TypeVar("T")
 

@@ -29,7 +29,7 @@ from node.analytics.spec.level_texts import is_logical, level_numbers
 from node.analytics.spec.names import listed, option, unknown, unknown_column
 from node.base.errors import describe_errors
 from node.base.messages import Message, edited
-from node.ml.accounting import DEFAULT_DELTA, cost_of
+from node.base.ml.accounting import DEFAULT_DELTA, cost_of
 
 SITE = "site"
 """The name of the factor whose levels are the data owners. No column of a plan has this name."""

@@ -1,7 +1,7 @@
 """The daemon's handle on a study's worker process."""
 
 from node.analytics.errors import AnalyticsError
-from node.programs.worker import WorkerProcess
+from node.base.sandbox.worker import WorkerProcess
 
 
 class WorkerClient(WorkerProcess):

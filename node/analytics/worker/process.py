@@ -22,8 +22,8 @@ from node.analytics.worker.messages import Compare, Compared, Contribute, Contri
 from node.analytics.worker.predictions import with_predictions
 from node.base.messages import has_code
 from node.base.read_hints import layout_warnings
-from node.programs.data_digests import data_digest
-from node.programs.worker import Reply, serve
+from node.base.sandbox.data_digests import data_digest
+from node.base.sandbox.worker import Reply, serve
 from node.tables import TableError, file_source, find_person_column
 from node.tables.read_as import parse_read_as
 from node.tables.redcap import ROWS_NOT_PERSONS

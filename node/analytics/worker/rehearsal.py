@@ -21,7 +21,7 @@ from node.analytics.worker.messages import Contribute, Contributed, Load, Loaded
 from node.analytics.worker.process import Worker
 from node.base.messages import Message, without_label
 from node.base.read_hints import layout_warnings
-from node.programs.data_digests import data_digest
+from node.base.sandbox.data_digests import data_digest
 from node.tables import TableError
 
 _SECRET_BYTES = 32

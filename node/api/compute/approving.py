@@ -3,6 +3,7 @@
 from node.api.compute.submission_text import find_submission, submission_rows
 from node.api.oversight.signing_off import sign
 from node.api.session import Session
+from node.app.authoring.files.program_table import source_fields
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision, FirstApprovals
@@ -10,10 +11,9 @@ from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.policy import may_run
 from node.app.tasks.submissions import Submissions
-from node.authoring.files.program_table import source_fields
+from node.edge.rpc import Outcome
+from node.edge.rpc.actor import caller
 from node.learning.spec.models import Program
-from node.operator import Outcome
-from node.operator.actor import caller
 
 DONE = Outcome(b"", True, 0, True, "", "")
 """These decisions have no transaction."""

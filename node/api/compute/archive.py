@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import IO, BinaryIO, Final
 
 from node.edge.compute.values import from_json, to_extended_json
+from node.edge.rpc.compute_shapes import TaskResult
 from node.engine.tasks.items import ITEMS
-from node.operator.compute_shapes import TaskResult
 
 _OUTPUT_FOLDERS: Final = ("files", "combined")
 """The rest of a results folder is internal, and may quote rows."""

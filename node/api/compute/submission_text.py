@@ -2,7 +2,7 @@
 
 from node.api.errors import InvalidArgument
 from node.base.messages import Message
-from node.operator.compute_shapes import Submission
+from node.edge.rpc.compute_shapes import Submission
 
 
 def find_submission(waiting: list[Submission], prefix: str) -> Submission:

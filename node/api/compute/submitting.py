@@ -19,6 +19,10 @@ from pydantic import ValidationError
 from node.api.arguments import require_none
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
+from node.app.authoring.files.checks.values import text_problems
+from node.app.authoring.files.job_proposal import JobFileError
+from node.app.authoring.files.jobfile import read_job_file
+from node.app.authoring.files.program_table import ProgramTable
 from node.app.consent.lifecycle.sign_off import person_of
 from node.app.folder.first_approvals import Proposers
 from node.app.folder.settings import Folder
@@ -28,21 +32,17 @@ from node.app.tasks.model_programs import WRAPPED
 from node.app.tasks.policy import may_run
 from node.app.tasks.submissions import Submissions
 from node.app.tasks.taskfile import ROWS, TaskFile, read_task_file, task_program
-from node.authoring.files.checks.values import text_problems
-from node.authoring.files.job_proposal import JobFileError
-from node.authoring.files.jobfile import read_job_file
-from node.authoring.files.program_table import ProgramTable
 from node.base.messages import Message
+from node.base.sandbox.bundle import SOURCE_BYTES_MAX, require_reviewable
+from node.base.sandbox.extra_files import digest_of
 from node.base.types import data_owner
 from node.base.work import WorkProgram, plain_file_name
+from node.edge.rpc.actor import caller
+from node.edge.rpc.compute_shapes import Submission
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.tasks import Propose
 from node.ledger.contracts.tasks.types import DATA_MAX, NAME_CHARACTERS_MAX
-from node.operator.actor import caller
-from node.operator.compute_shapes import Submission
-from node.programs.bundle import SOURCE_BYTES_MAX, require_reviewable
-from node.programs.extra_files import digest_of
 
 CONFIG_CHARACTERS_MAX: Final = 10_000
 """An approver reads the `config` of a task on this member's data."""

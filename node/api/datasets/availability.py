@@ -4,11 +4,11 @@ from node.api.oversight.stopping import shown_to
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import write_private
+from node.edge.rpc import OperatorError
 from node.edge.vault.records import Records
 from node.ledger import protocol
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
-from node.operator import OperatorError
 
 
 def is_removed(session: Session, data: str) -> bool:

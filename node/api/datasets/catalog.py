@@ -15,10 +15,10 @@ from node.api.session import Session, run_in_thread
 from node.api.shapes import Catalog, CatalogColumn, CatalogEntry
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
+from node.app.text.column_types import schema_type
 from node.base.codec import decode
 from node.base.spellings import fold, match_names
 from node.base.table_formats import TABLE_KINDS
-from node.common.column_types import schema_type
 from node.ledger.contracts import schemas, sharing
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable

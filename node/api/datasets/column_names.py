@@ -39,8 +39,8 @@ def check_draft_header(session: Session, data: Path | str, path: Path, read_as: 
 def check_declared_names(session: Session, levels: Mapping[str, Sequence[str]], known: Collection[str] = ()) -> None:
     """Raise `InvalidArgument` if a file's column names look like values, and are neither published nor `known`."""
     # Imported lazily: they load pyarrow and the vault.
+    from node.app.authoring.files.checks.column_names import resembles_row
     from node.app.folder.vaults import write_private
-    from node.authoring.files.checks.column_names import resembles_row
     from node.edge.vault.records import Records
 
     if not resembles_row(levels, known):

@@ -20,9 +20,9 @@ from node.base.messages import Message
 from node.base.spellings import match_names
 from node.base.types import Digest
 from node.core.permits.lineage import Ancestor, Derivation, Step
+from node.edge.rpc import Outcome
 from node.edge.vault import Content, DuplicateVersion, SourceRefused, Vault, Version
 from node.edge.vault.exclusions import Exclusions, IdList
-from node.operator import Outcome
 
 
 @dataclass(frozen=True, slots=True)

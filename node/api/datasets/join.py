@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from node.analytics.linkage.messages import KEY_COLUMN
 from node.api.arguments import require_none
 from node.api.data_results import Joined
 from node.api.datasets.column_names import check_header
@@ -11,19 +12,18 @@ from node.api.datasets.registration import NewVersion
 from node.api.datasets.versions import read_joins, warn_of_outdated_joins
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
+from node.app.authoring.files.checks.data import description_problems
+from node.app.authoring.files.checks.values import name_problems
 from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.consent.datasets.deriving import ancestors_of, as_parquet
 from node.app.consent.datasets.purposes import source_purposes
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
-from node.authoring.files.checks.data import description_problems
-from node.authoring.files.checks.values import name_problems
+from node.app.text.purposes import SourcePurpose, source_warnings
 from node.base.codec import encode
 from node.base.read_hints import header_hints
 from node.base.table_formats import TABLE_KINDS
-from node.common.purposes import SourcePurpose, source_warnings
 from node.edge.vault import Vault, Version
-from node.linkage.messages import KEY_COLUMN
 from node.tables import TableSource, open_rows, parse_read_as
 from node.tables.joins import Choice, Side, join, read_side
 

@@ -13,7 +13,7 @@ from node.app.folder.settings import Folder
 from node.base.buffers.views import Buffer
 from node.base.output_links import require_no_output_link
 from node.base.types import is_org_id
-from node.operator.actor import caller
+from node.edge.rpc.actor import caller
 
 
 @asynccontextmanager

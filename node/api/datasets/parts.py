@@ -6,11 +6,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.app.consent.datasets.copies import identity_of
+from node.base.sandbox.data_folder import DataFolderError
 from node.edge.databases.scratch import ScratchFile
 from node.edge.storage import make_private_folder
 from node.edge.vault import SourceRefused, Stream
 from node.edge.vault.sources import table_columns
-from node.programs.data_folder import DataFolderError
 from node.tables import TableError, file_source
 from node.tables.parquet_parts import write_as_one_file
 

@@ -9,9 +9,9 @@ from node.api.datasets.versions import permitted_holders, read_joins, warn_of_ou
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.outdated import Joins
+from node.app.text.units import counted
 from node.base.codec import decode
 from node.base.messages import Message
-from node.common.units import counted
 from node.core.permits.lineage import Derivation
 from node.edge.vault import VaultError
 from node.tables import TableError

@@ -17,20 +17,21 @@ from node.api.oversight.stopping import shown_to
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
 from node.api.sharing import Sharing
 from node.api.tables import registered_schema
+from node.app.authoring.files.checks.data import description_problems
+from node.app.authoring.files.checks.values import name_problems
 from node.app.consent.datasets.exclusions import identities_of, versions_among
 from node.app.consent.entries.access_rules import allows_version
 from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import registration
-from node.authoring.files.checks.data import description_problems
-from node.authoring.files.checks.values import name_problems
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
 from node.base.read_hints import HEADER
 from node.base.table_formats import TABLE_KINDS, is_compressed
 from node.base.types import OrgId
 from node.core.permits import Permit
+from node.edge.rpc import Outcome
 from node.edge.vault import (
     Content,
     DuplicateVersion,
@@ -44,7 +45,6 @@ from node.edge.vault.sources import WORKBOOK, kind_by_name
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules import DataFacts
-from node.operator import Outcome
 
 COMPRESSED_SINCE = 5
 """Earlier releases could fetch a compressed table, but neither read nor extract it."""

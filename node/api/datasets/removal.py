@@ -24,10 +24,10 @@ from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
+from node.app.text.timestamps import now_ms
+from node.app.text.units import counted
 from node.base.messages import Message
 from node.base.types import Digest, data_owner
-from node.common.timestamps import now_ms
-from node.common.units import counted
 from node.edge.vault import Damage, Vault, Version
 
 _STATEMENT: Final = (

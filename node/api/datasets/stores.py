@@ -7,9 +7,9 @@ from pathlib import Path, PurePosixPath
 
 from node.api.errors import InvalidArgument
 from node.api.session import run_in_thread
+from node.edge.rpc.actor import caller
 from node.edge.vault.backends import RETRY_S, open_remote
 from node.edge.vault.locations import check_credentials, redact
-from node.operator.actor import caller
 
 
 @asynccontextmanager

@@ -25,9 +25,9 @@ from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.lineage import lineage_of, retired_versions, retiring_data_set
 from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.folder.settings import Folder
+from node.app.text.units import counted
 from node.base.messages import Message
 from node.base.types import Digest
-from node.common.units import counted
 from node.edge.vault import Vault, Version
 
 _OUTSIDE: Final = (

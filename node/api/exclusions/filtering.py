@@ -18,10 +18,10 @@ from node.app.consent.datasets.exclusions import copies_of, ruled_out
 from node.app.consent.datasets.lineage import record_exclusion
 from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.folder.settings import Folder
+from node.app.text.units import counted
 from node.base.errors import ExplainedError
 from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS, plain_suffix, table_stem
 from node.base.types import Digest
-from node.common.units import counted
 from node.edge.databases.scratch import ScratchFile
 from node.edge.vault import Column, Content, Source, SourceRefused, Stream, Vault, Version
 from node.edge.vault.chunks import CHUNK_BYTES

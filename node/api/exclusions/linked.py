@@ -9,6 +9,9 @@ from dataclasses import replace
 
 import pyarrow as pa
 
+from node.analytics.linkage.ids import read_ids, split_id
+from node.analytics.linkage.messages import KEY_COLUMN
+from node.analytics.linkage.normalization import normal_forms
 from node.api.datasets.derivation import Inherited, Passed
 from node.api.exclusions.filtering import find_excluded, source_of, stored_table
 from node.app.consent.datasets.deriving import as_parquet
@@ -20,9 +23,6 @@ from node.edge.vault import Vault
 from node.edge.vault.derivations import KeyMap
 from node.edge.vault.exclusions import IdList
 from node.ledger.contracts.linkages import IdKind
-from node.linkage.ids import read_ids, split_id
-from node.linkage.messages import KEY_COLUMN
-from node.linkage.normalization import normal_forms
 from node.tables import TableSource, parse_read_as
 from node.tables.matcher import match_ids
 from node.tables.read_as import AUTO_DETECT

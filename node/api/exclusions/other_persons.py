@@ -5,10 +5,10 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import cache
 
 from node.api.exclusions.filtering import find_excluded, stored_table
+from node.app.text.units import counted
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.types import Digest
-from node.common.units import counted
 from node.edge.vault import Vault, Version
 from node.edge.vault.exclusions import Exclusions
 from node.tables import parse_read_as

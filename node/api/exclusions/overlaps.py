@@ -15,11 +15,11 @@ from node.api.session import Session
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.folder.settings import Folder
+from node.app.text.units import counted
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.spellings import match_names
 from node.base.table_formats import TABLE_KINDS
-from node.common.units import counted
 from node.core.permits.lineage import Lineage
 from node.edge.vault import Column, Content, Vault
 from node.edge.vault.exclusions import Exclusions, IdList

@@ -31,11 +31,13 @@ from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
+from node.app.text.units import counted
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.read_hints import ALL_ROWS, HIDDEN_ROWS, VISIBLE_ROWS
 from node.base.types import Digest
-from node.common.units import counted
+from node.edge.rpc import OperatorError, Outcome
+from node.edge.rpc.actor import caller
 from node.edge.storage import SqliteReader
 from node.edge.vault import Vault, Version
 from node.edge.vault.exclusions import Exclusions, IdList
@@ -43,8 +45,6 @@ from node.edge.vault.sources import WORKBOOK
 from node.edge.vault.traces import Trace
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
-from node.operator import OperatorError, Outcome
-from node.operator.actor import caller
 from node.tables import TableError, open_rows, parse_read_as
 from node.tables.ids import Matches, columns_with
 

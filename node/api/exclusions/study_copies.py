@@ -15,13 +15,13 @@ from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.edge.storage import SqliteReader
 from node.edge.vault import Content, Vault, VaultError, Version
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState
-from node.ml.ports import LearnerError
 
 
 def add_study_copies(vault: Vault, folder: Folder, org: OrgId, name: str) -> list[str]:

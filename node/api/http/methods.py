@@ -1,7 +1,7 @@
 """The methods of the HTTP API, for the server, its OpenAPI document and the client. See docs/http-api.md.
 
 `POST /api/v1/TOPIC/METHOD` takes the keyword arguments of `member.TOPIC.METHOD` as a JSON object. Only the arguments
-in its row of `node.operations` exist, or for a query those of the types listed here.
+in its row of `node.app.operations` exist, or for a query those of the types listed here.
 """
 
 import inspect
@@ -17,10 +17,10 @@ from node.analytics.spec.regression import MetaMethod, Ties
 from node.analytics.spec.survival import ConfType
 from node.api.http import shapes
 from node.api.queries import Queries
-from node.operations.arguments import Id, Level, Number, Spend, StudyId, Text, Texts
-from node.operations.row import Method, Read
-from node.operations.statistics import QUERIES
-from node.operations.table import OPERATIONS
+from node.app.operations.arguments import Id, Level, Number, Spend, StudyId, Text, Texts
+from node.app.operations.row import Method, Read
+from node.app.operations.statistics import QUERIES
+from node.app.operations.table import OPERATIONS
 
 PREFIX: Final = "/api/v1"
 REPLY_S: Final = 9.0

@@ -13,7 +13,7 @@ from node.analytics.reports import report as reports
 from node.analytics.reports.render.panels import Panels
 from node.analytics.reports.render.survival import SurvivalFigure
 from node.api import approvals, audit, permit_shapes, repetitions, shapes
-from node.operator import compute_shapes, contract_shapes, data_shapes, linkage_shapes
+from node.edge.rpc import compute_shapes, contract_shapes, data_shapes, linkage_shapes
 
 _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "

@@ -6,21 +6,21 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Final
 
+from node.analytics.linkage.messages import IDS_MAX, QUOTA_MAX
 from node.api.arguments import require_none
 from node.api.datasets.registration import NewVersion, covering_grants
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
+from node.app.authoring.files.checks.values import name_problems
 from node.app.consent.datasets.linked_data import is_name_free, last_linkage
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
-from node.authoring.files.checks.values import name_problems
 from node.base.messages import Message
 from node.base.spellings import match_names
+from node.edge.rpc import topics
+from node.edge.rpc.linkage_shapes import Linkage, LinkageField, LinkageOptions, LinkageProposal, LinkageReview
 from node.edge.vault import Column
 from node.ledger.contracts.linkages import IdKind, Purpose
-from node.linkage.messages import IDS_MAX, QUOTA_MAX
-from node.operator import topics
-from node.operator.linkage_shapes import Linkage, LinkageField, LinkageOptions, LinkageProposal, LinkageReview
 
 DEFAULT_QUOTA_FACTOR: Final = 10
 DEFAULT_QUOTA_MIN: Final = 100_000

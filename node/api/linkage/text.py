@@ -1,7 +1,7 @@
 """Describes a linkage's result, for the command line and the dashboard."""
 
 from node.base.messages import Message
-from node.operator.linkage_shapes import Linkage
+from node.edge.rpc.linkage_shapes import Linkage
 
 
 def result_sentences(linkage: Linkage) -> list[str]:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from node.api.session import Question, Session
-from node.authoring.files.about_table import about_rows
+from node.app.authoring.files.about_table import about_rows
 
 PERMANENT: Final = (
     "These texts are permanent: every current and future member can read them, and nobody can erase them. Name a "

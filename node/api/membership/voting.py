@@ -7,7 +7,7 @@ from node.api.session import Session
 from node.app.folder.lock import is_locked_by_another
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.voting import confirm_date
-from node.operator.calls import Calls
+from node.edge.rpc.calls import Calls
 
 
 async def confirm_clock(session: Session, today: date) -> None:

@@ -15,10 +15,10 @@ from node.app.admin.audit_report import Record
 from node.app.consent.datasets.data_import import without_fingerprint
 from node.app.consent.lifecycle.audit_facts import FETCH_REQUESTED, FETCHED
 from node.app.folder.data_links import IMPORT_FOLDER
+from node.app.text.query_text import query_text
+from node.app.text.timestamps import iso
 from node.base.table_formats import table_stem
 from node.base.text import is_text
-from node.common.query_text import query_text
-from node.common.timestamps import iso
 from node.core.permits.lineage import Lineage
 
 USES: Final = {

@@ -6,7 +6,7 @@ The original texts are part of the audit file format, so files and JSON output k
 import re
 from typing import Any
 
-from node.common.timestamps import until_text
+from node.app.text.timestamps import until_text
 from node.ledger.audit import UNPROVEN
 
 _UNCOUNTED, _OUTSIDE_NETWORK = UNPROVEN

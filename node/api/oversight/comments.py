@@ -4,7 +4,7 @@ from contextlib import AbstractContextManager
 
 from node.api.errors import InvalidArgument
 from node.base.text import is_text
-from node.operator.remarks import COMMENT_CHARACTERS_MAX, Remarks, remarking
+from node.edge.rpc.remarks import COMMENT_CHARACTERS_MAX, Remarks, remarking
 
 
 def commenting(comment: str, *, confirms: str = "") -> AbstractContextManager[None]:

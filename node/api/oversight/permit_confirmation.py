@@ -16,13 +16,13 @@ from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
 from node.app.folder.settings import Folder
+from node.app.text.timestamps import iso
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.messages import Message, edited
-from node.common.timestamps import iso
 from node.core.permits import Entry, Journal, Kind, Permit, Release
-from node.operator import Outcome
-from node.operator.actor import caller
+from node.edge.rpc import Outcome
+from node.edge.rpc.actor import caller
 
 _ADVICE: Final = {
     Kind.MEMBER: "Call that member, and compare these keys with its output of `lepton card`. Their holder gets "

@@ -12,15 +12,15 @@ from node.app.consent.entries.grant_terms import effective_permit
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import Item, stop_of
 from node.app.consent.lifecycle.reach import Reach
+from node.app.text.budgets import DELTA_MAX, DELTA_MIN
+from node.app.text.keep_until import day_before
+from node.app.text.timestamps import until_text
 from node.base.messages import edited
+from node.base.ml.accounting import DEFAULT_DELTA, epsilon_of
 from node.base.text import is_text
-from node.common.budgets import DELTA_MAX, DELTA_MIN
-from node.common.keep_until import day_before
-from node.common.timestamps import until_text
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
 from node.core.permits.journal import data_account, privacy_account, quota_account
 from node.core.permits.slots import PinSlot, parse_slot
-from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 
 Row = tuple[str, str]
 

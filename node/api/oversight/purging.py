@@ -6,9 +6,9 @@ from typing import Final
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session
 from node.api.shapes import Purge
+from node.app.text.units import counted
 from node.base.messages import Message
-from node.common.units import counted
-from node.operator import topics
+from node.edge.rpc import topics
 
 POLL_S: Final = 2.0
 

@@ -2,7 +2,7 @@
 
 from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
 from node.app.folder.first_approvals import Decision
-from node.operator import DaemonRefused, OperatorRefusal, Outcome
+from node.edge.rpc import DaemonRefused, OperatorRefusal, Outcome
 
 
 def sign(sign_off: SignOff, decision: Decision) -> Outcome | None:

@@ -30,11 +30,11 @@ from node.base.codec import encode
 from node.base.messages import edited
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Permit, Stop
+from node.edge.rpc import PENDING, OperatorError, Outcome
+from node.edge.rpc.actor import caller
 from node.ledger.apply import members_at_head
 from node.ledger.memory import MemoryState
 from node.ledger.state import Readable
-from node.operator import PENDING, OperatorError, Outcome
-from node.operator.actor import caller
 
 DELIVERY_WAIT_S: Final = 5.0
 POLL_S: Final = 0.1

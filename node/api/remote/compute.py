@@ -11,13 +11,13 @@ from node.api.remote.forwarding import RemoteSession, remote
 from node.api.resources import Resources
 from node.api.session import run_in_thread
 from node.api.tasks import Sharing, Tasks, sharing_of
+from node.app.operations.arguments import UPLOADS_MAX
 from node.app.tasks.file_lists import expand
 from node.base.atomic_files import atomic_write
 from node.base.config_files import parse_toml, read_config_text
 from node.base.file_limits import TASK_BYTES_MAX, OversizedError
-from node.operations.arguments import UPLOADS_MAX
-from node.operator import Outcome
-from node.programs.bundle import read_program
+from node.base.sandbox.bundle import read_program
+from node.edge.rpc import Outcome
 
 ARCHIVE_BYTES_MAX: Final = 1 << 40
 

@@ -23,11 +23,11 @@ from node.api.remote.logins import Login
 from node.api.remote.older_replies import completed
 from node.api.remote.transport import route_advice, transport_for
 from node.api.session import Question, run_in_thread
+from node.app.operations.arguments import WAIT_S_MAX
 from node.base.message_layouts import with_layouts
 from node.base.messages import Message, edited
 from node.base.text import is_text
-from node.operations.arguments import WAIT_S_MAX
-from node.operator import DaemonUnreachable
+from node.edge.rpc import DaemonUnreachable
 
 REPLY_BYTES_MAX: Final = 64 << 20
 CHUNK_BYTES: Final = 1 << 20

@@ -9,19 +9,19 @@ from typing import Final
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed
 from node.api.http import shapes
 from node.base.errors import ExplainedError
-from node.operator import OperatorError, Outcome
+from node.edge.rpc import OperatorError, Outcome
 
 _MODULES: Final = {
-    **dict.fromkeys(("DaemonRefused", "DaemonUnreachable", "OperatorError"), "node.operator"),
+    **dict.fromkeys(("DaemonRefused", "DaemonUnreachable", "OperatorError"), "node.edge.rpc"),
     **dict.fromkeys(("Forbidden", "Unauthorized"), __name__),
     "AnalyticsError": "node.analytics.errors",
     "InvalidArgument": "node.api.errors",
-    "JobFileError": "node.authoring.files.jobfile",
-    "LearnerError": "node.ml.ports",
-    "ModelCardError": "node.documents.modelcard",
+    "JobFileError": "node.app.authoring.files.jobfile",
+    "LearnerError": "node.base.ml.ports",
+    "ModelCardError": "node.app.documents.modelcard",
     "ProgramRefused": "node.app.tasks.allowlist",
-    "RulesFileError": "node.authoring.files.rules.errors",
-    "StudyFileError": "node.authoring.files.studyfile",
+    "RulesFileError": "node.app.authoring.files.rules.errors",
+    "StudyFileError": "node.app.authoring.files.studyfile",
     "Unprovable": "node.ledger.errors",
 }
 """Where the exceptions that take only a message are defined. Some are slow to import."""

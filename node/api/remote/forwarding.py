@@ -17,10 +17,10 @@ from node.api.remote.connection import Connection
 from node.api.remote.errors import NeedsServer, outcome_of
 from node.api.session import Session, always_confirm
 from node.api.stats_result import StatsResult
+from node.app.operations.table import OPERATIONS, http_methods
 from node.base.extras import explained_imports, is_complete, require_complete
 from node.base.types import Digest
-from node.operations.table import OPERATIONS, http_methods
-from node.operator import OperatorError
+from node.edge.rpc import OperatorError
 
 C = TypeVar("C", bound=type)
 

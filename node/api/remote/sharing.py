@@ -11,8 +11,8 @@ from node.api.requests import Requests
 from node.api.shapes import Agreement
 from node.api.sharing import Sharing
 from node.base.threads import run_in_thread
-from node.operator import Outcome
-from node.operator.contract_shapes import ContractCheck
+from node.edge.rpc import Outcome
+from node.edge.rpc.contract_shapes import ContractCheck
 
 
 @remote("agreements")
@@ -71,6 +71,6 @@ class RemoteContracts(Contracts):
 def _text_of(file: Path | str) -> str:
     """Raises `RulesFileError`, so that no other kind of file is sent by mistake."""
     # Imported lazily: building the file's schema is slow.
-    from node.authoring.files.rules.rulesfile import read_rules
+    from node.app.authoring.files.rules.rulesfile import read_rules
 
     return read_rules(Path(file)).source

@@ -14,7 +14,7 @@ from node.api.shapes import Catalog, QuerySummary, StudySummary
 from node.api.stats import Stats
 from node.api.studies import Studies
 from node.api.study.choice import plan_of
-from node.operator import Outcome
+from node.edge.rpc import Outcome
 
 _COLUMN_CHANGES = (
     *("k", "disclosure", "epsilon"),
@@ -67,8 +67,8 @@ class RemoteStudies(Studies):
         """Fit the plan to a table here, and send only the resulting study."""
         # Imported lazily: they load pyarrow.
         from node.analytics.data.amending import amend, fit_to_data
-        from node.authoring.files.plan_changes import changes
-        from node.authoring.files.studyfile import read_study_file, study_text
+        from node.app.authoring.files.plan_changes import changes
+        from node.app.authoring.files.studyfile import read_study_file, study_text
         from node.tables import file_source
         from node.tables.read_as import parse_read_as
 
@@ -88,6 +88,6 @@ class RemoteStudies(Studies):
 
 def _text_of(file: Path | str) -> str:
     """The study without its comments, which may name rare values. Raises `StudyFileError`."""
-    from node.authoring.files.studyfile import read_study_file, study_text
+    from node.app.authoring.files.studyfile import read_study_file, study_text
 
     return study_text(read_study_file(Path(file)))

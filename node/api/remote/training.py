@@ -23,11 +23,11 @@ from node.api.session import run_in_thread
 from node.api.shapes import Job, ModelVersion, Status
 from node.app.jobs.stored_model import require_job_model
 from node.base.atomic_files import atomic_write
+from node.base.sandbox.extra_files import digest_of
+from node.edge.rpc import Outcome
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX
 from node.learning.spec.models import Program
-from node.operator import Outcome
-from node.programs.extra_files import digest_of
 
 WATCH_INTERVAL_S: Final = 1.0
 _UNSEEN_WORK: Final[dict[str, Any]] = {"worked_on": None, "failing_jobs": {}}

@@ -9,10 +9,10 @@ from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.purposes import source_purposes
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
+from node.app.text.purposes import source_warnings
 from node.base.types import data_owner
-from node.common.purposes import source_warnings
+from node.edge.rpc import topics
 from node.edge.vault import Version
-from node.operator import topics
 
 
 async def chosen_version(session: Session, data: str, number: int | None) -> ChosenData:

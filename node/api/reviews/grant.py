@@ -15,10 +15,12 @@ from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.unpublished_terms import needs_terms, why_not_grantable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
+from node.app.text.grant_text import grant_effect, terms_document
+from node.app.text.timestamps import iso
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
-from node.common.grant_text import grant_effect, terms_document
-from node.common.timestamps import iso
+from node.edge.rpc import Outcome
+from node.edge.rpc.data_shapes import GrantReview, Request, ReviewedVersion
 from node.ledger import protocol
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access.validation import agreements_in_force, covering_agreement, same_requests
@@ -26,8 +28,6 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
 from node.ledger.system import head, later_ms
-from node.operator import Outcome
-from node.operator.data_shapes import GrantReview, Request, ReviewedVersion
 
 
 @dataclass(frozen=True, slots=True)

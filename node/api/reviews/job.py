@@ -9,16 +9,16 @@ from node.api.reviews.summary import Answers, ChosenData, build_review, columns_
 from node.api.session import Review
 from node.api.shapes import Job
 from node.api.training.files import format_bytes
+from node.app.authoring.files.about_table import about_rows
 from node.app.jobs import evaluation_text, protections
 from node.app.jobs.terms import applicable_terms, constraint_rows, describe_terms, series_rows
-from node.authoring.files.about_table import about_rows
 from node.base.messages import SENTENCE, Message
+from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import counted_noun
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import waived_protections
-from node.ml.ports import LearnerError
 
 _WARNINGS: Final = (
     *(protections.PRIVACY_INVALID, protections.LARGE_DELTA, protections.REPRODUCIBLE, protections.PRIVATE_SCRIPT),

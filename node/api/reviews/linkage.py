@@ -3,7 +3,7 @@
 from node.api.reviews.summary import LABELS
 from node.api.session import Question, Review
 from node.base.messages import Message
-from node.operator.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview, LinkageSummary
+from node.edge.rpc.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview, LinkageSummary
 
 
 def linkage_question(

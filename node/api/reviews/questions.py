@@ -20,11 +20,11 @@ from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.first_approvals import Decision, FirstApproval
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
+from node.app.text.budgets import NOT_CHARGED
 from node.base.messages import has_code
-from node.common.budgets import NOT_CHARGED
+from node.edge.rpc import topics
+from node.edge.rpc.calls import Calls
 from node.learning.spec.job import JobSpec
-from node.operator import topics
-from node.operator.calls import Calls
 
 NO_BUDGET = "This data has no budget to charge. If it is a copy of a data set that has one, the approval will fail."
 

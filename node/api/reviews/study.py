@@ -9,9 +9,9 @@ from node.api.session import WHO_SEES, Review
 from node.api.shapes import Study
 from node.api.study.choice import plan_of
 from node.api.study.text import HIDDEN_SITES_MIN, WITHOUT_ALLOWED, disclosures, is_exact, term_rows
-from node.authoring.files.plan_changes import cohort_rows, column_rows
+from node.app.authoring.files.plan_changes import cohort_rows, column_rows
+from node.app.text.timestamps import iso
 from node.base.messages import Message, has_code
-from node.common.timestamps import iso
 
 _CHANGING_TERMS: Final = ("state", "waiting for", "data owners", "may be left out", "quota", "spent", "remaining")
 """Other members can change these while the approver reads, which would void the confirmation."""

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from node.api.session import WHO_SEES, Review
+from node.app.text.purposes import SourcePurpose, is_same_purpose, source_warnings
 from node.base.messages import Message, is_warning
 from node.base.types import data_owner
-from node.common.purposes import SourcePurpose, is_same_purpose, source_warnings
 
 COLUMNS_SHOWN_MAX: Final = 20
 ROUTINE_NOTES: Final = frozenset(

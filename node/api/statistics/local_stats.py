@@ -38,7 +38,7 @@ from node.api.statistics.spending import Spending
 from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study.choice import plan_of
-from node.authoring.files.studyfile import read_study_file
+from node.app.authoring.files.studyfile import read_study_file
 from node.base.messages import Message, without_label
 from node.tables import TableSource, code_hints, column_names, file_source
 from node.tables.read_as import parse_read_as

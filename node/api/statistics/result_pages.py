@@ -4,9 +4,9 @@ from contextlib import closing
 from pathlib import Path
 
 from node.api.session import Session, run_in_thread
+from node.app.documents.result_page import ResultPageError, VerifiedResult, verify_page, write_page
 from node.app.folder.settings import Folder
 from node.base.types import Digest
-from node.documents.result_page import ResultPageError, VerifiedResult, verify_page, write_page
 from node.edge.storage import SqliteReader, read_genesis
 
 __all__ = ["ResultPageError", "VerifiedResult", "result_page", "verify_result"]

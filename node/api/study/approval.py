@@ -14,7 +14,7 @@ from node.api.shapes import Study, StudyReview
 from node.api.study.choice import plan_of
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
-from node.operator import Outcome
+from node.edge.rpc import Outcome
 
 
 @asynccontextmanager

@@ -7,15 +7,15 @@ from node.analytics.spec.plan import Plan, encode_plan, parse_plan
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.shapes import Study, StudySummary
+from node.app.text.member_lists import some_of
+from node.app.text.open_studies import latest_versions
 from node.base.messages import Message
 from node.base.types import OrgId
-from node.common.member_lists import some_of
-from node.common.open_studies import latest_versions
+from node.edge.rpc import topics
 from node.ledger.contracts.studies import StudyTerms
-from node.operator import topics
 
 if TYPE_CHECKING:
-    from node.authoring.files.studyfile import StudyFile
+    from node.app.authoring.files.studyfile import StudyFile
 
 
 def short(id_: str) -> str:
@@ -25,7 +25,7 @@ def short(id_: str) -> str:
 
 def file_of(study: Study) -> "StudyFile":
     """The study as its file."""
-    from node.authoring.files.studyfile import from_terms
+    from node.app.authoring.files.studyfile import from_terms
 
     return from_terms(
         StudyTerms(

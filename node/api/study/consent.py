@@ -6,8 +6,8 @@ from node.api.session import Question, Session
 from node.api.shapes import Study
 from node.api.study.choice import short
 from node.base.messages import Message
+from node.edge.rpc import Outcome
 from node.ledger.contracts import studies
-from node.operator import Outcome
 
 
 async def give_consent(session: Session, study: Study) -> Outcome:

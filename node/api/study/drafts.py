@@ -15,13 +15,13 @@ from node.api.datasets.local_data import find_data
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Catalog, CatalogEntry
-from node.authoring.drafts.catalog_plan import draft_catalog_plan
-from node.authoring.files.studyfile import DEFAULT_PURPOSE, new_study, study_text
+from node.app.authoring.drafts.catalog_plan import draft_catalog_plan
+from node.app.authoring.files.studyfile import DEFAULT_PURPOSE, new_study, study_text
+from node.app.text.member_lists import some_of
+from node.app.text.purposes import is_same_purpose
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.base.table_formats import table_stem
-from node.common.member_lists import some_of
-from node.common.purposes import is_same_purpose
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 
 with optional_imports("pyarrow"):

@@ -12,11 +12,11 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Study, StudySite, StudySummary
 from node.api.study.choice import newest_version, short
+from node.app.text.data_versions import version_text
+from node.app.text.member_lists import offline_members, some_of
 from node.base.messages import Message
-from node.common.data_versions import version_text
-from node.common.member_lists import offline_members, some_of
+from node.edge.rpc import Outcome, topics
 from node.ledger.contracts import studies
-from node.operator import Outcome, topics
 
 POLL_S: Final = 0.25
 NOTICE_AFTER_S: Final = 5.0

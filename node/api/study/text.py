@@ -6,15 +6,15 @@ from node.analytics.reports.numbers import share_text
 from node.analytics.reports.private.envelope import WEIGHTING
 from node.api.shapes import Study, StudyReview
 from node.api.study.choice import short
-from node.authoring.files.about_table import about_rows
+from node.app.authoring.files.about_table import about_rows
+from node.app.text.disclosures import EXACT_RISKS
+from node.app.text.keep_until import day_before
+from node.app.text.member_lists import LISTED_MAX
+from node.app.text.units import counted
 from node.base.messages import Message
-from node.common.disclosures import EXACT_RISKS
-from node.common.keep_until import day_before
-from node.common.member_lists import LISTED_MAX
-from node.common.units import counted
+from node.edge.rpc.actor import caller
+from node.edge.rpc.study_shapes import StudyPrivacy
 from node.learning.spec.privacy import describe_unit
-from node.operator.actor import caller
-from node.operator.study_shapes import StudyPrivacy
 
 HIDDEN_SITES_MIN = 3
 WITHOUT_ALLOWED = (

@@ -8,8 +8,8 @@ from node.api.datasets.local_data import file_or_data_set
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
 from node.api.training.outputs import require_unused
+from node.app.authoring.files.jobfile import JobFile
 from node.app.tasks.allowlist import command_notes, local_learner
-from node.authoring.files.jobfile import JobFile
 from node.base.read_hints import describe_inapplicable
 from node.engine.training.algorithms.averaging_check import averaging_warnings
 from node.learning.evaluation.dry_run import Trial, try_job

@@ -21,9 +21,9 @@ from node.app.jobs.evaluation import EvaluationProposal, evaluation_terms, stage
 from node.app.jobs.options import options_from_json
 from node.base.buffers.views import Buffer
 from node.base.messages import Message
+from node.edge.rpc import DaemonRefused, Outcome
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobOptions
-from node.operator import DaemonRefused, Outcome
 
 FETCH_S_MAX: Final = 10
 DEFAULT_PURPOSE: Final = "to evaluate a model"

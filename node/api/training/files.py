@@ -8,11 +8,11 @@ from node.api.session import Session, run_in_thread
 from node.app.folder.program_files import extra_files_of, shared_store
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
+from node.app.text.units import counted
+from node.base.sandbox.bundle import SOURCE_BYTES_MAX, files_in
 from node.base.types import Digest
-from node.common.units import counted
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
-from node.programs.bundle import SOURCE_BYTES_MAX, files_in
 
 
 async def program_of(session: Session, job: Digest) -> Program | None:

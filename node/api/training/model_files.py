@@ -11,11 +11,11 @@ from node.base.buffers.mapped import read_or_map
 from node.base.buffers.views import Buffer
 from node.base.messages import Message
 from node.base.output_links import require_no_output_link
+from node.base.sandbox.output import printable
 from node.learning.script.layout import Layout
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, family_of_model, open_model
 from node.learning.worker.local_state import local_beside, missed_rounds
-from node.programs.output import printable
 
 
 def read_model_file(path: Path) -> Buffer:

@@ -22,7 +22,7 @@ def check_plot(recipe: Recipe, out: Path) -> None:
 def write_plot(recipe: Recipe, report: ModelReport, out: Path) -> None:
     """Write a file that only its owner can read."""
     # Imported lazily: loads the reports of studies.
-    from node.documents.forecast_plot import forecast_svg
+    from node.app.documents.forecast_plot import forecast_svg
 
     label = f"{recipe.label_name} is {recipe.classes[1]}" if recipe.classes else recipe.label_name
     with atomic_write(out, mode=PRIVATE) as file:

@@ -11,17 +11,17 @@ from typing import Any, Final
 from node.api.datasets.column_names import check_declared_names
 from node.api.membership.about import confirm_about
 from node.api.session import Session, run_in_thread
+from node.app.authoring.files.job_proposal import JobFileError, JobProposal
+from node.app.authoring.files.jobfile import JobFile, check_document, read_job_file, with_program
+from node.app.authoring.files.pooled_metrics import upgrade_note
+from node.app.authoring.files.script_features import compatibility_note, require_protocol
 from node.app.folder.settings import Folder
 from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, stage
-from node.authoring.files.job_proposal import JobFileError, JobProposal
-from node.authoring.files.jobfile import JobFile, check_document, read_job_file, with_program
-from node.authoring.files.pooled_metrics import upgrade_note
-from node.authoring.files.script_features import compatibility_note, require_protocol
+from node.edge.rpc import Outcome
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.about import texts_of
 from node.ledger.contracts.training import POOLING_SINCE
 from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
-from node.operator import Outcome
 
 _UPLOADED: Final = Path("the job")
 """Stands for the file's name in messages. It is never opened."""

@@ -20,8 +20,8 @@ from node.app.consent.lifecycle.audit_facts import BY_FOLLOWING, FETCH_REQUESTED
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import FIRST_LINK, AuditTrail, day_of, link
 from node.app.folder.settings import Folder
+from node.app.text.timestamps import iso
 from node.base.types import Digest, OrgId
-from node.common.timestamps import iso
 from node.core.permits import Journal
 from node.edge.storage import SqliteReader
 

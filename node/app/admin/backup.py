@@ -9,11 +9,11 @@ from pathlib import Path
 from node.app.folder.formats import require_supported_formats
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
+from node.app.text.versions import installed_cel_version
 from node.base.codec import DecodeError
 from node.base.crypto import verify
 from node.base.ports import NewBase
 from node.base.types import FIRST_HEIGHT, CertifiedBlock, Genesis, Height, chain_id, header_digest
-from node.common.versions import installed_cel_version
 from node.edge.storage import (
     FileDamaged,
     FrameKind,

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from node.operator.shapes import Cluster, HealthFinding
+from node.edge.rpc.shapes import Cluster, HealthFinding
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,9 +15,9 @@ from node.app.folder.certificate_term import TLS_DAYS, record_term
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
 from node.app.folder.stored_keys import StoredKey, public_key, read_stored_keys, record_rotated_card, write_stored_keys
+from node.app.text.timestamps import DAY_MS
 from node.base.crypto import Ed25519Signer
 from node.base.types import Card, CardBody, PublicKey, Signature, endorsement_signing_bytes
-from node.common.timestamps import DAY_MS
 from node.edge.storage import (
     FileMissing,
     KeyName,

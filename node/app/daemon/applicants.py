@@ -11,12 +11,12 @@ from node.base.codec import DecodeError, decode
 from node.base.crypto import verify
 from node.base.ports import StateReader
 from node.base.types import Card, OrgId, PublicKey
+from node.edge.rpc.shapes import Membership
 from node.edge.storage import FileError, check_card, make_private_folder, read_card, write_card
 from node.edge.transport import JoinRefused, select_evictions
 from node.ledger.cards import card_error
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
-from node.operator.shapes import Membership
 
 APPLICANTS_MAX = 64
 APPLICANTS_PER_NETWORK_MAX = 16

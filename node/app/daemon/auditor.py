@@ -19,17 +19,17 @@ from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.consent.lifecycle.withdrawals import withdrawal_of
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.base.codec import DecodeError, decode
+from node.base.ml.ports import LearnerError
 from node.base.ports import Writes
+from node.base.sandbox.extra_files import digest_of
 from node.base.types import Digest, Height, data_owner
+from node.edge.rpc import PENDING, OperatorRefusal, Outcome
+from node.edge.rpc.actor import ACTOR
 from node.engine.capability import Capability
 from node.ledger.contracts import studies, tasks
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
-from node.ml.ports import LearnerError
-from node.operator import PENDING, OperatorRefusal, Outcome
-from node.operator.actor import ACTOR
-from node.programs.extra_files import digest_of
 
 FETCH_PREFIX: Final = b"access/fetch/"
 REMEMBERED_MAX: Final = 4096

@@ -11,10 +11,10 @@ import structlog
 from node.app.folder import card_extension
 from node.app.folder.certificate_term import read_term_ms, renewal_lead_ms
 from node.app.folder.settings import Folder
+from node.app.text.timestamps import iso
 from node.base.codec import decode, encode
 from node.base.ports import Clock
 from node.base.types import Card, OrgId
-from node.common.timestamps import iso
 from node.edge.storage import MemberKeys
 from node.engine.capability import Capability
 from node.engine.duties import Tell

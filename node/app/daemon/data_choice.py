@@ -18,6 +18,7 @@ from node.base.ports import StateReader
 from node.base.read_hints import ALL_ROWS, cell_choice
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits.lineage import Ancestor
+from node.edge.rpc import OperatorRefusal
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import WORKBOOK, kind_by_name
 from node.ledger.contracts import access, sharing
@@ -25,7 +26,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Used, why_not_used
 from node.ledger.messages import refusal_message
 from node.ledger.system import head
-from node.operator import OperatorRefusal
 
 
 def split_version(data: str) -> tuple[str, int | None]:

@@ -35,13 +35,20 @@ from node.app.jobs.endings import describe_ending
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.app.jobs.selection import why_stopped
+from node.app.text.keep_until import keep_until_notes
 from node.base.clusters import queue_note
 from node.base.codec import DecodeError, decode, encode
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader, Store
+from node.base.sandbox.sandbox import sandbox_failure
 from node.base.types import Card, Digest, Height, OrgId, Signature
-from node.common.keep_until import keep_until_notes
 from node.core.consensus import DateConfirmed
+from node.edge.rpc import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
+from node.edge.rpc.compute_shapes import LeaseLoad
+from node.edge.rpc.inbox_shapes import InboxEntry
+from node.edge.rpc.purge_shapes import Purge
+from node.edge.rpc.topics import PRIVACY_BUDGETS, STUDIES
 from node.engine.loop import Engine
 from node.engine.replica import EndSilence, HaltAt, TwinStopped
 from node.engine.training.engine import TrainingEngine
@@ -60,13 +67,6 @@ from node.ledger.contracts.training import (
     upgrade_helps,
 )
 from node.ledger.contracts.training import job as read_job
-from node.ml.ports import LearnerError
-from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
-from node.operator.compute_shapes import LeaseLoad
-from node.operator.inbox_shapes import InboxEntry
-from node.operator.purge_shapes import Purge
-from node.operator.topics import PRIVACY_BUDGETS, STUDIES
-from node.programs.sandbox import sandbox_failure
 
 FOLLOW_QUEUE_MAX = 4_096
 

@@ -24,16 +24,16 @@ from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
 from node.base.messages import Message
 from node.base.ports import BadChunk, BulkRefused, StateReader, Writes
+from node.base.sandbox.bundle import SOURCE_BYTES_MAX
+from node.base.sandbox.extra_files import digest_of
 from node.base.types import Digest, Height, OrgId
+from node.edge.rpc import OperatorRefusal
 from node.engine.capability import Capability
 from node.engine.exchange import PIECE_BYTES, Chunks, CorruptSources, Fetcher, File, Piece, Search, Served, Watch
 from node.engine.training.consent import PURGED
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
-from node.operator import OperatorRefusal
-from node.programs.bundle import SOURCE_BYTES_MAX
-from node.programs.extra_files import digest_of
 
 REFUSED_MS: Final = 3_000
 """How long to keep asking a proposer that is offline or refuses."""

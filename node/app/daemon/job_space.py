@@ -5,8 +5,8 @@ from typing import Final
 
 from node.app.daemon.job_files import FREE_BYTES_MIN
 from node.app.folder.settings import Folder
+from node.app.text.units import format_mb
 from node.base.messages import Message
-from node.common.units import format_mb
 from node.engine.training.footprint import declared_bytes, footprint
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobState, JobView

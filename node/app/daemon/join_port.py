@@ -12,9 +12,9 @@ import structlog
 from node.app.daemon.assembly import MemberNode
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings
 from node.app.formats.invites import invite_to
+from node.app.text.timestamps import DAY_MS
 from node.base.codec import encode
 from node.base.types import GenesisBody
-from node.common.timestamps import DAY_MS
 from node.edge.storage import read_card
 from node.edge.transport import JoinRefused, JoinServer
 from node.ledger.contracts import membership

@@ -15,11 +15,12 @@ from typing import Any, Protocol
 import structlog
 
 from node.app.folder.stored_keys import is_own_organisation_key
+from node.app.text.timestamps import DAY_MS
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader, Writes
 from node.base.types import Card, Height, OrgId, PublicKey, Signature
-from node.common.timestamps import DAY_MS
+from node.edge.rpc import OperatorRefusal, Outcome
 from node.edge.storage import (
     FileError,
     FileSealer,
@@ -36,7 +37,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.membership import Present
 from node.ledger.signers import key_in_force
 from node.ledger.system import head
-from node.operator import OperatorRefusal, Outcome
 
 EXPIRY_WARNING_MS = 30 * DAY_MS
 """How long before the TLS certificate expires, according to its card, to start warning."""

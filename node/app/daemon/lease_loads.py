@@ -12,11 +12,11 @@ from typing import Any, ClassVar, Final
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import BadChunk, LinkError, StateReader
 from node.base.types import Digest, OrgId
+from node.edge.rpc.compute_shapes import LeaseLoad
 from node.engine.capability import Capability
 from node.engine.exchange import Chunks, Fetcher, Served
 from node.ledger.contracts import resources
 from node.ledger.contracts.contract import view
-from node.operator.compute_shapes import LeaseLoad
 
 ASK_S_MAX: Final = 4.0
 """A provider's first measurement takes a second."""

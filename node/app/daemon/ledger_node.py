@@ -36,10 +36,10 @@ from node.app.folder.halt import read_halt
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of
 from node.app.folder.voting import read_confirmed_ms, record_twin
+from node.app.text.versions import installed_cel_version
 from node.base.crypto import verify
 from node.base.ports import Clock, Writes
 from node.base.types import Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
-from node.common.versions import installed_cel_version
 from node.edge.storage import (
     FileSealer,
     FileVoteLog,

@@ -28,15 +28,15 @@ from node.app.folder.lock import exclusive_lock
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.environment import PRIORITY_VARIABLE
+from node.base.sandbox.seccomp import filter_warning
 from node.base.types import Genesis, OrgId, chain_id
+from node.edge.rpc import OperatorBackend, OperatorServer
+from node.edge.rpc.shapes import Status
 from node.edge.storage import MemberKeys, load_member_keys, read_genesis
 from node.edge.telemetry import SystemClock, configure_logs
 from node.edge.transport import GrpcTransport, Proxy, Refusal, RefusalKind, TlsKey
 from node.engine.capability import Capability
 from node.ledger.genesis import verify_genesis
-from node.operator import OperatorBackend, OperatorServer
-from node.operator.shapes import Status
-from node.programs.seccomp import filter_warning
 
 log = structlog.get_logger()
 

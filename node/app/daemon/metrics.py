@@ -19,15 +19,15 @@ from prometheus_client.registry import Collector
 from node.app.daemon.handlers import Backend
 from node.app.daemon.work_metrics import latest_score, leases_by_role, public_loss, remaining_items
 from node.app.folder.settings import Folder
+from node.app.text.timestamps import now_ms
 from node.base.codec import decode
 from node.base.ports import ChainReader, StateReader, Writes
 from node.base.types import Card, Height, OrgId, final_votes
-from node.common.timestamps import now_ms
+from node.edge.rpc import shapes
 from node.engine.capability import Capability
 from node.engine.containment import FatalError, contain_errors
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobEvent, is_query
-from node.operator import shapes
 
 log = structlog.get_logger()
 

@@ -9,12 +9,12 @@ from node.app.folder.selections import data_name, given_hints
 from node.base.read_hints import CELLWISE, LEGACY_LAYOUT, as_options, describe_inapplicable
 from node.base.types import Digest
 from node.core.permits import Journal, Kind
+from node.edge.rpc import OperatorRefusal
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import hints_for_job
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
-from node.operator import OperatorRefusal
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,10 +15,10 @@ from typing import Final
 
 from node.app.folder.program_files import make_shared_folder, shared_store
 from node.app.folder.settings import Folder
+from node.base.sandbox.extra_files import STAGED, digest_of
 from node.base.types import Digest, OrgId
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobState, JobView
-from node.programs.extra_files import STAGED, digest_of
 
 STAGED_S_MAX: Final = 24 * 3600
 """A staged file of this age belongs to a proposal that never reached the ledger."""

@@ -11,12 +11,12 @@ from typing import Any, Protocol, cast
 import node
 from node.app.daemon.voting import votes_count
 from node.base.types import Digest, OrgId
+from node.edge.rpc import shapes
 from node.edge.storage import KeyName, MemberKeys
 from node.edge.telemetry import open_files, resident_mb
 from node.edge.transport import LinkHealth, TransportHealth
 from node.engine.capability import Capability
 from node.engine.loop import Engine
-from node.operator import shapes
 
 FAILURE_CHARACTERS_MAX = 300
 

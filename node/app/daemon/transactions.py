@@ -11,10 +11,10 @@ from node.app.consent.lifecycle.withdrawals import withdrawal_of
 from node.app.daemon.auditor import Auditor
 from node.app.daemon.transaction_log import subject
 from node.base.types import Digest
+from node.edge.rpc import OperatorRefusal, Outcome
 from node.engine.loop import Engine, SubmissionRefused
 from node.engine.submitter import Submitter
 from node.ledger.messages import refusal_message
-from node.operator import OperatorRefusal, Outcome
 
 log = structlog.get_logger()
 

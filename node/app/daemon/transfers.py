@@ -6,19 +6,19 @@ from typing import Any, cast
 
 from node.app.consent.datasets.fetched import end_of, grants_for_data, own_requests
 from node.app.daemon.fetch_versions import known_versions, latest_covered
+from node.app.text.timestamps import now_ms
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
-from node.common.timestamps import now_ms
 from node.core.permits import Refusal
+from node.edge.rpc import OperatorRefusal, Outcome, data_shapes
 from node.edge.vault import Download, VaultError, redact
 from node.engine.transfer import DownloadTarget, NoCopy, TransferEngine, describe_target
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, Fetch, State
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
-from node.operator import OperatorRefusal, Outcome, data_shapes
 
 FETCH_WAIT_S = 60.0
 REPORT_EVERY_S = 0.2

@@ -25,9 +25,9 @@ from node.app.folder.settings import Folder
 from node.base.crypto import digest
 from node.base.errors import ExplainedError
 from node.base.extras import optional_imports
+from node.edge.rpc.actor import ACTOR, Actor
 from node.edge.storage import PRIVATE_MODE, make_private_folder
 from node.edge.storage.files import sync_folder
-from node.operator.actor import ACTOR, Actor
 
 with optional_imports("fcntl"):
     import fcntl

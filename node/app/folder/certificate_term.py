@@ -1,7 +1,7 @@
 """How long this member's TLS certificate is valid, and when it is renewed. Functions raise `OSError`."""
 
 from node.app.folder.settings import Folder
-from node.common.timestamps import DAY_MS
+from node.app.text.timestamps import DAY_MS
 from node.edge.storage import PRIVATE_MODE, write_atomically
 
 TLS_DAYS = 730

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.base.crypto import digest
+from node.base.sandbox.data_digests import data_digest
+from node.base.sandbox.extra_files import digest_of
 from node.base.types import Digest
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
-from node.programs.data_digests import data_digest
-from node.programs.extra_files import digest_of
 
 SALT_BYTES = 32
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from node.app.folder.certificate_term import TLS_DAYS, record_term
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, refuse_drill, write_settings
+from node.app.text.timestamps import DAY_MS
 from node.base.types import Card, Digest, Genesis, OrgId, Parameters, chain_id, is_org_id, predecessor_of
-from node.common.timestamps import DAY_MS
 from node.edge.storage import (
     PRIVATE_MODE,
     PUBLIC_MODE,

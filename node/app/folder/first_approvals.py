@@ -13,9 +13,9 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
 from node.base.documents import read_object
 from node.base.message_layouts import keep_structure, layouts_of, with_layouts
+from node.edge.rpc.actor import caller
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.storage.files import sync_folder
-from node.operator.actor import caller
 
 _Message = Annotated[str, WrapValidator(keep_structure)]
 SERVER: Final = ""

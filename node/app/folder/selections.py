@@ -4,10 +4,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.app.folder.commitments import FileCommitment, commit_data
+from node.base.ml.ports import LearnerError
 from node.base.read_hints import CELLWISE, LEGACY_LAYOUT, LEGACY_MATCHING, ZEROED
+from node.base.sandbox.data_folder import DataFolderError
 from node.base.types import Digest
-from node.ml.ports import LearnerError
-from node.programs.data_folder import DataFolderError
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,11 +26,11 @@ from node.base.extras import require_complete
 from node.base.file_limits import OversizedError
 from node.base.format_tags import explain_newer_tag
 from node.base.limits import GROUP_IDS, PARTICIPANTS_MAX, QUOTA_MB, UNIT_CHARACTERS_MAX, is_unit
+from node.base.ml.accounting import DEFAULT_DELTA
 from node.base.names import OrgId, is_org_id
 from node.base.output_links import OUTPUTS_FOLDER
 from node.base.ownership import whose
 from node.edge.compute.settings import Compute
-from node.ml.accounting import DEFAULT_DELTA
 
 MODELS_KEPT_MIN = 4
 FOLDER_TAG = b"lepton folder 5\n"

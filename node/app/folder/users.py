@@ -21,12 +21,12 @@ from pydantic import BaseModel, ConfigDict
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.settings import Folder, SettingsError
+from node.app.operations.roles import ROLES, Role
+from node.app.text.timestamps import iso
 from node.base.extras import optional_imports
-from node.common.timestamps import iso
+from node.edge.rpc.actor import caller
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.files import make_private_folder, sync_folder
-from node.operations.roles import ROLES, Role
-from node.operator.actor import caller
 
 with optional_imports("fcntl"):
     import fcntl

@@ -9,11 +9,11 @@ import binascii
 import hashlib
 from dataclasses import dataclass
 
+from node.app.text.timestamps import DAY_MS
 from node.base.addresses import is_address
 from node.base.codec import DecodeError, decode, encode
 from node.base.errors import ExplainedError
 from node.base.types import CardBody, Digest, PublicKey
-from node.common.timestamps import DAY_MS
 
 PREFIX = "lepton-"
 CHARACTERS_MAX = 1_024

@@ -5,15 +5,16 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from node.app.authoring.files.job_proposal import JobFileError
+from node.app.authoring.files.tree_job import sums_of
 from node.app.consent.entries.job_claims import has_foreign_files
 from node.app.folder.settings import Folder
 from node.app.jobs.options import options_from_json
 from node.app.jobs.proposal import start_version
 from node.app.jobs.stored_model import require_intact, require_job_model
-from node.authoring.files.job_proposal import JobFileError
-from node.authoring.files.tree_job import sums_of
 from node.base.buffers.mapped import read_or_map
 from node.base.errors import ExplainedError
+from node.base.ml.selection import right_direction
 from node.base.types import Digest, OrgId
 from node.core.permits import Journal, Kind, Name
 from node.engine.training.files import OPTIMIZER_SUFFIX, file_digest
@@ -28,7 +29,6 @@ from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.contracts.training.types import ROUNDS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ledger.protocol import LATEST
-from node.ml.selection import right_direction
 
 
 class ContinuationError(ExplainedError):

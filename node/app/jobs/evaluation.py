@@ -7,15 +7,17 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from node.app.authoring.files.job_forms import why_not_unwrapped
+from node.app.authoring.files.job_proposal import JobProposal
+from node.app.authoring.files.jobfile import DEADLINE_MS
 from node.app.folder.program_files import extra_files_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.jobs.proposal import stage
-from node.authoring.files.job_forms import why_not_unwrapped
-from node.authoring.files.job_proposal import JobProposal
-from node.authoring.files.jobfile import DEADLINE_MS
 from node.base.buffers.views import Buffer
 from node.base.codec import encode
 from node.base.errors import ExplainedError, describe_errors
+from node.base.ml.pooling import POOLED_METRICS_MAX
+from node.base.ml.selection import LOSS
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start
 from node.learning.spec.columns import zones_of
@@ -29,8 +31,6 @@ from node.ledger.contracts.training import JobTerms, exact_options, named_terms
 from node.ledger.contracts.training.options import RATIOS_SINCE, ProposeJob
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX
 from node.ledger.protocol import LATEST
-from node.ml.pooling import POOLED_METRICS_MAX
-from node.ml.selection import LOSS
 
 
 class EvaluationError(ExplainedError):

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.learning.spec.job import JobSpec
-from node.ml.metrics import REPORTED_ROWS_MIN
 
 ALL_EXAMPLES: Final = "The model is scored on all labelled examples in your data. Nothing is trained."
 OWN_SPLIT: Final = "The model's code decides which of your examples it scores. Nothing is trained."

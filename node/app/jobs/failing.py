@@ -1,6 +1,6 @@
 """Tells a job whose training fails from one that waits for offline members."""
 
-from node.operator.shapes import JobSummary
+from node.edge.rpc.shapes import JobSummary
 
 
 def is_failing(job: JobSummary) -> bool:

@@ -4,13 +4,13 @@ import json
 from collections.abc import Mapping
 from typing import Any, cast
 
-from node.authoring.files.jobfile import FILE_TERMS
-from node.authoring.files.protection_tables import aggregation_as_json, aggregation_from_json
-from node.common.keep_until import end_of, last_day
+from node.app.authoring.files.jobfile import FILE_TERMS
+from node.app.authoring.files.protection_tables import aggregation_as_json, aggregation_from_json
+from node.app.text.keep_until import end_of, last_day
+from node.edge.rpc import shapes
 from node.ledger.contracts.about import about_of, texts_of
 from node.ledger.contracts.training import JobOptions, JobView
 from node.ledger.contracts.training.aggregation import OptimizerTerm
-from node.operator import shapes
 
 
 class _Terms(shapes.JobOptions):

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from node.common.units import counted
-from node.ml.metrics import format_metric
-from node.operator import shapes
+from node.app.text.units import counted
+from node.base.ml.metrics import format_metric
+from node.edge.rpc import shapes
 
 _LOSS_NAMES: Final = {"log_loss": "log loss", "rmse": "RMSE"}
 

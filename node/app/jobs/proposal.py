@@ -19,6 +19,8 @@ from node.base.buffers.mapped import read_or_map
 from node.base.buffers.views import Buffer
 from node.base.errors import ExplainedError
 from node.base.messages import Message
+from node.base.sandbox.bundle import files_in, require_reviewable
+from node.base.sandbox.extra_files import STAGED, digest_of, is_code
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.engine.training.starts import stage_start
 from node.learning.program.start_recipe import with_start
@@ -32,8 +34,6 @@ from node.learning.spec.settings import BATCHNORM_PROGRESS_VERSION, PLAIN_PYTORC
 from node.learning.spec.size import require_size
 from node.ledger.contracts.training import JobTerms
 from node.ledger.protocol import LATEST
-from node.programs.bundle import files_in, require_reviewable
-from node.programs.extra_files import STAGED, digest_of, is_code
 
 PLAIN_PYTORCH_SINCE: Final = 3
 """The first protocol version in which every member's daemon supports `PLAIN_PYTORCH_VERSION`."""

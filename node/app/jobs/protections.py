@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node.app.jobs import evaluation_text
-from node.common.disclosures import (
+from node.app.text.disclosures import (
     LEARN_CATEGORIES,
     LEARN_HISTOGRAMS,
     LEARN_ROWS,
@@ -20,13 +20,13 @@ from node.common.disclosures import (
     TREES_SMALL_GROUPS,
     TREES_UNMASKED,
 )
+from node.base.ml.accounting import DEFAULT_DELTA, epsilon_of
+from node.edge.rpc import shapes
 from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import limits_of
 from node.learning.spec.privacy import counted_noun
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import JobView
-from node.ml.accounting import DEFAULT_DELTA, epsilon_of
-from node.operator import shapes
 
 TOPICS: Final = {
     "secure": "Secure aggregation",

@@ -5,11 +5,11 @@ from pathlib import Path
 from typing import Any
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.extra_files import digest_of
 from node.learning.spec.approval import require_approved
 from node.learning.spec.modelfile import preprocessing_of
 from node.learning.spec.recipe import canonical_json
-from node.ml.ports import LearnerError
-from node.programs.extra_files import digest_of
 
 
 def require_intact(path: Path, digest: str, model: str) -> None:

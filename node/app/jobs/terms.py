@@ -4,12 +4,12 @@ import math
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
-from node.common.member_lists import LISTED_MAX
+from node.app.text.member_lists import LISTED_MAX
+from node.base.ml.ports import LearnerError
+from node.edge.rpc import shapes
 from node.learning.spec.history_text import series_settings
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training.weights import FINE_WEIGHTS_SINCE, WEIGHT_SUM_MAX, stated_shares, weight_error
-from node.ml.ports import LearnerError
-from node.operator import shapes
 
 _NAMES: Final = ("rounds", "minimum", "participants", "deadline_ms", "weight_cap", *shapes.JobOptions.__annotations__)
 WEIGHT_ERROR_MAX: Final = 0.01

@@ -19,6 +19,10 @@ from node.base.errors import ExplainedError
 from node.base.limits import QUOTA_MB
 from node.base.machine import usable_cores
 from node.base.messages import Message
+from node.base.sandbox.bundle import files_in
+from node.base.sandbox.environments import Environment
+from node.base.sandbox.extra_files import ExtraFiles
+from node.base.sandbox.output_folder import OutputFolder
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Name, Stop
 from node.edge.compute.dask.engine import DaskEngine
@@ -30,10 +34,6 @@ from node.learning.spec.models import Program
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.outputs import OutputSettings
 from node.learning.worker.remote import HostSettings, RemoteWorker
-from node.programs.bundle import files_in
-from node.programs.environments import Environment
-from node.programs.extra_files import ExtraFiles
-from node.programs.output_folder import OutputFolder
 
 DISCARD_NOTE = (
     "note: Discarded the files that the program wrote, such as {}. "

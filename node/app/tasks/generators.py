@@ -6,7 +6,7 @@ Each worker process imports the program again, and Lepton can seed only the gene
 import ast
 from collections.abc import Iterator
 
-from node.programs.bundle import files_in
+from node.base.sandbox.bundle import files_in
 
 _CONSTRUCTORS = frozenset({"default_rng", "RandomState", "Random", "Generator"})
 

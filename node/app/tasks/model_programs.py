@@ -12,14 +12,14 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
+from node.app.authoring.files.jobfile import read_job_file, with_program
 from node.app.tasks.builtin import inputs
-from node.authoring.files.jobfile import read_job_file, with_program
 from node.base.buffers.mapped import read_or_map
+from node.base.sandbox.extra_files import is_code
 from node.base.work import WorkProgram
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE
-from node.programs.extra_files import is_code
 
 WRAPPED: Final = ("train", "search", "validate", "predict")
 _TEMPLATE: Final = '''"""Lepton's built-in task `{kind}`, in the sandbox, for a model with the program below."""

@@ -16,6 +16,7 @@ from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA
 from node.app.tasks.model_programs import wrapped_kind
 from node.app.tasks.submissions import Submissions
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
 from node.base.types import Digest
 from node.core.permits import Refusal
@@ -24,7 +25,6 @@ from node.ledger.contracts import access, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Task
-from node.ml.ports import LearnerError
 
 
 class TaskGate(Protocol):

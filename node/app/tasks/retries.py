@@ -4,16 +4,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from node.app.authoring.files.checks.compute import task_problems
+from node.app.authoring.files.checks.values import duration_problems
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.tasks.new_inputs import NewInputs
-from node.authoring.files.checks.compute import task_problems
-from node.authoring.files.checks.values import duration_problems
+from node.app.text.units import duration_ms
 from node.base.codec import decode
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.types import Digest
-from node.common.units import duration_ms
 from node.core.permits import Kind, Name
 from node.engine.tasks import Inputs, TaskStore
 from node.engine.tasks.documents import read_inputs, write_inputs

@@ -17,8 +17,8 @@ from pydantic import TypeAdapter
 
 from node.app.folder.settings import Folder
 from node.base.types import Digest
+from node.edge.rpc.compute_shapes import Submission
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
-from node.operator.compute_shapes import Submission
 
 USER_WAITING_MAX: Final = 16
 """Beyond this, a user's oldest submission is dropped."""

@@ -19,6 +19,10 @@ import pyarrow as pa
 from pydantic import BaseModel, ConfigDict, Field, JsonValue, ValidationError, field_validator
 from pydantic_core import to_jsonable_python
 
+from node.app.authoring.files.checks.compute import task_problems
+from node.app.authoring.files.checks.values import duration_problems
+from node.app.authoring.files.job_forms import form_of, without_zones
+from node.app.authoring.files.jobfile import read_job_file
 from node.app.consent.datasets.copies import identity_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs
@@ -29,10 +33,7 @@ from node.app.tasks.file_lists import expand
 from node.app.tasks.generators import generator_warnings
 from node.app.tasks.model_programs import model_source, wrapper
 from node.app.tasks.new_inputs import NewInputs
-from node.authoring.files.checks.compute import task_problems
-from node.authoring.files.checks.values import duration_problems
-from node.authoring.files.job_forms import form_of, without_zones
-from node.authoring.files.jobfile import read_job_file
+from node.app.text.units import duration_ms, size_mb
 from node.base.buffers.mapped import read_or_map
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
@@ -40,10 +41,10 @@ from node.base.file_limits import TASK_BYTES_MAX, OversizedError
 from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.base.parquet_folders import suffix_of_pieces
+from node.base.sandbox.bundle import BundleError, pack, read_program, read_text
 from node.base.table_formats import TABLE_KINDS, is_compressed, table_stem
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
-from node.common.units import duration_ms, size_mb
 from node.edge.compute.values import to_input_json
 from node.engine.tasks import Inputs, TaskStore
 from node.engine.tasks.documents import (
@@ -62,7 +63,6 @@ from node.learning.spec.split_rule import FOLLOWS_SPLIT
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, Source
 from node.ledger.contracts.tasks.types import ATTEMPTS_MAX, ATTEMPTS_SINCE, ITEMS_MAX, TIME_MS_MAX
-from node.programs.bundle import BundleError, pack, read_program, read_text
 from node.tables import file_source, open_rows, open_writer
 
 ROWS = "rows:"

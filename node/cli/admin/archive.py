@@ -26,9 +26,9 @@ from node.app.admin.archive.soundness import Verdict
 from node.app.folder.backups import key_files, record_backup
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, read_settings
+from node.app.text.timestamps import iso
 from node.cli.basics import CommandError, Json, console, print_json, print_text, sanitize
 from node.cli.common import prompt_passphrase
-from node.common.timestamps import iso
 from node.edge.storage import read_passphrase
 
 DEFECTS_SHOWN_MAX = 50

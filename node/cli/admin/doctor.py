@@ -10,9 +10,9 @@ from rich.text import Text
 
 from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
 from node.app.folder.settings import SettingsError
+from node.app.text.units import counted
 from node.cli.admin.status import peers_table
 from node.cli.basics import CommandError, Json, console, error_code, print_json, sanitize
-from node.common.units import counted
 
 CANNOT_RUN = 2
 _COLOURS = {Severity.OK: "green", Severity.NOTE: "cyan", Severity.WARNING: "yellow", Severity.PROBLEM: "bold red"}

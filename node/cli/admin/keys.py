@@ -16,6 +16,7 @@ from node.app.folder.certificate_term import TLS_DAYS
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.formats.invites import code_of
+from node.app.text.units import counted
 from node.cli.basics import CommandError, Json, print_json, print_note, print_table, print_text
 from node.cli.common import (
     call_member,
@@ -26,7 +27,6 @@ from node.cli.common import (
     report,
 )
 from node.cli.networks.join import send_card
-from node.common.units import counted
 from node.edge.storage import change_passphrase, read_card, read_passphrase, readable_card
 
 commands = typer.Typer(no_args_is_help=True, help="Manage this member's keys, addresses and passphrase.")

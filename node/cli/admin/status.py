@@ -9,15 +9,15 @@ from rich.table import Table
 
 from node.app.admin.daemon_status import DaemonInfo, PeerInfo, daemon_info
 from node.app.jobs.progress import pooled_losses
+from node.app.text.member_lists import LISTED_MAX
+from node.app.text.units import counted
 from node.cli.basics import Json, console, print_json, print_table, print_text, progress_lines, sanitize
 from node.cli.daemon import call_daemon, remote_status
 from node.cli.findings import finding_rows
 from node.cli.inbox import inbox_rows
 from node.cli.jobs.status import NOT_AN_OUTAGE
-from node.common.member_lists import LISTED_MAX
-from node.common.units import counted
-from node.operator import DaemonRefused, OperatorClient
-from node.operator.shapes import Status
+from node.edge.rpc import DaemonRefused, OperatorClient
+from node.edge.rpc.shapes import Status
 
 LAG_BLOCKS_MAX: Final = 3
 """A peer's height is as it last announced it, so one that is in sync can seem a few blocks behind."""

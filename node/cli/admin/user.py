@@ -7,10 +7,10 @@ import typer
 
 from node.api.users import DAYS, DAYS_MAX, Issued, Validity
 from node.app.folder.users import DAY_S
+from node.app.operations.roles import ROLES
+from node.app.text.units import counted
 from node.cli.basics import Json, console, print_json, print_note, print_table, print_text
 from node.cli.common import call_member
-from node.common.units import counted
-from node.operations.roles import ROLES
 
 commands = typer.Typer(
     no_args_is_help=True,

@@ -7,10 +7,10 @@ import typer
 from node.app.folder.login import LINK_S, login_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.users import DAY_S, Account, Users
+from node.app.text.timestamps import iso
+from node.app.text.units import counted
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text
 from node.cli.common import call_member
-from node.common.timestamps import iso
-from node.common.units import counted
 
 DAYS = 7
 

@@ -12,16 +12,16 @@ from node.api.training.files import describe_downloads
 from node.app.consent.lifecycle.environments import unmet_requirements
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
+from node.base.sandbox.bundle import files_in, is_bundle
+from node.base.sandbox.pins import pins_of
+from node.base.sandbox.requirements import requirements_of
+from node.base.sandbox.sandbox import describe_sandbox
 from node.cli.basics import CommandError, Json, console, print_json, print_table, sanitize, suggest, write_out
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.check import print_trial, trial_as_json, trial_progress
 from node.learning.program.catalog import builtin_programs, is_builtin
 from node.learning.spec.models import Program
-from node.programs.bundle import files_in, is_bundle
-from node.programs.pins import pins_of
-from node.programs.requirements import requirements_of
-from node.programs.sandbox import describe_sandbox
 
 commands = typer.Typer(no_args_is_help=True, help="Write, review and allow custom PyTorch and task programs.")
 

@@ -6,10 +6,10 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Amount, Lease, Offer
+from node.app.text.units import format_amount, format_duration, format_mb
 from node.cli.basics import CommandError, Json, console, print_json, print_table, suggest
 from node.cli.common import call_member, publish
 from node.cli.compute.top import top
-from node.common.units import format_amount, format_duration, format_mb
 
 commands = typer.Typer(no_args_is_help=True, help="Offer compute and storage to other members, or lease theirs.")
 commands.command()(top)

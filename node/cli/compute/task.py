@@ -15,6 +15,8 @@ from node.api import Member, Question
 from node.api.compute.submission_text import find_submission, submission_rows
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
+from node.app.text.terminal import text_column
+from node.app.text.units import counted
 from node.cli.basics import (
     INTEGER_MAX,
     CommandError,
@@ -31,9 +33,7 @@ from node.cli.basics import (
 )
 from node.cli.common import Comment, call_member, publish, report, require_confirmation
 from node.cli.daemon import print_truncation_hint
-from node.common.terminal import text_column
-from node.common.units import counted
-from node.operator import DaemonUnreachable, Outcome
+from node.edge.rpc import DaemonUnreachable, Outcome
 
 commands = typer.Typer(no_args_is_help=True, help="Run a program over many items on the members' machines.")
 

@@ -9,7 +9,7 @@ from rich.table import Table
 
 from node.cli.basics import Json, console, print_json, sanitize
 from node.cli.common import call_member
-from node.operator import OperatorError
+from node.edge.rpc import OperatorError
 
 POLL_INTERVAL_S = 1.0
 STALE_S = 5.0

@@ -9,6 +9,8 @@ import typer
 
 from node.api import Member, Outcome, Question
 from node.api.contracts import TODAY, FailedCases, InvalidContract, case_json, decision_rows, problem_json
+from node.app.text.timestamps import iso
+from node.app.text.units import counted
 from node.base.types import is_data_name
 from node.cli.basics import (
     INTEGER_MAX,
@@ -26,10 +28,8 @@ from node.cli.basics import (
 )
 from node.cli.common import call_member, report, require_confirmation
 from node.cli.daemon import print_truncation_hint
-from node.common.timestamps import iso
-from node.common.units import counted
+from node.edge.rpc.contract_shapes import ContractCase, ContractCheck, ContractProblem
 from node.ledger.contracts.rules import VARIABLES
-from node.operator.contract_shapes import ContractCase, ContractCheck, ContractProblem
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -59,7 +59,7 @@ def new(
 
     Example: lepton contract new patients-access.toml --template by-requester --data patients
     """
-    from node.authoring.files.rules.templates import TEMPLATES, template_text
+    from node.app.authoring.files.rules.templates import TEMPLATES, template_text
 
     if template is None:
         print_table("Templates", ["template", "who gets access"], list(TEMPLATES.items()))
@@ -362,7 +362,7 @@ def _run_cases(folder: MemberFolder, file: Path, future_members: Sequence[str], 
 
 def _show_cases(file: Path, results: Sequence[ContractCase]) -> None:
     # Imported lazily: building the file's schema is slow.
-    from node.authoring.files.rules.rulesfile import read_rules
+    from node.app.authoring.files.rules.rulesfile import read_rules
 
     parsed = read_rules(file)
     rows = []

@@ -7,9 +7,11 @@ from typing import Annotated
 
 import typer
 
+from node.analytics.linkage.messages import QUOTA_MAX
 from node.api import Member, Outcome
 from node.api.linkage.text import result_sentences
 from node.api.reviews.linkage import id_text, who_learns
+from node.app.text.timestamps import iso
 from node.base.messages import Message
 from node.cli.basics import (
     CommandError,
@@ -28,10 +30,8 @@ from node.cli.consent.review import ReviewPrompt
 from node.cli.daemon import print_truncation_hint
 from node.cli.jobs.draft_options import ReadAs
 from node.cli.progress import item_bar
-from node.common.timestamps import iso
-from node.linkage.messages import QUOTA_MAX
-from node.operator import AWAITS_SECOND
-from node.operator.linkage_shapes import Linkage
+from node.edge.rpc import AWAITS_SECOND
+from node.edge.rpc.linkage_shapes import Linkage
 
 commands = typer.Typer(
     no_args_is_help=True,

@@ -7,10 +7,10 @@ import typer
 
 from node.api.oversight.permit_text import expiry_text, limits_text, recipients_text, summary_rows
 from node.api.permit_shapes import PermitDetails, PermitSummary
+from node.app.text.timestamps import iso
 from node.base.messages import Message
 from node.cli.basics import Json, WithDerived, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, call_member, publish
-from node.common.timestamps import iso
 
 commands = typer.Typer(no_args_is_help=True, help="See who may use your data now, and stop or confirm it.")
 

@@ -4,12 +4,12 @@ from typing import Annotated
 
 import typer
 
+from node.app.text.budgets import further_jobs
+from node.base.ml.accounting import epsilon_of
 from node.cli.basics import CommandError, Json, WithDerived, Yes, print_json, print_table, print_text
 from node.cli.common import call_member, publish
-from node.common.budgets import further_jobs
+from node.edge.rpc.privacy_shapes import JobUse, PrivacyBudget
 from node.learning.spec.privacy import describe_unit
-from node.ml.accounting import epsilon_of
-from node.operator.privacy_shapes import JobUse, PrivacyBudget
 
 commands = typer.Typer(
     no_args_is_help=True,

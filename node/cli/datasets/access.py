@@ -8,10 +8,10 @@ from typing import Annotated, Any
 import typer
 
 from node.api.shapes import DataGrant, GrantReview, ListedDataSet, Request
+from node.app.text.grant_text import grant_effect, terms_rows, versions_text
 from node.cli.basics import Json, WithDerived, Yes, console, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, call_member, publish
 from node.cli.daemon import print_truncation_hint
-from node.common.grant_text import grant_effect, terms_rows, versions_text
 
 NO_RECALL = "Members no longer serve the data under it. Data that was already received cannot be recalled."
 PURPOSE_SHOWN = 24

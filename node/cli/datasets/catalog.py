@@ -5,9 +5,9 @@ from typing import Annotated
 import typer
 
 from node.api.datasets.catalog_overview import Group, overview
+from node.app.text.units import counted
 from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize, suggest
 from node.cli.common import call_member
-from node.common.units import counted
 
 _HEADINGS = ("variable", "type", "unit", "levels or range", "meaning", "members")
 

@@ -14,6 +14,7 @@ from node.api.data_results import Excluded, exclusion_summary
 from node.api.shapes import DataSet
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import stored_versions
+from node.app.text.units import counted
 from node.base.messages import Message
 from node.cli.basics import (
     INTEGER_MAX,
@@ -35,7 +36,6 @@ from node.cli.datasets.table import print_validation
 from node.cli.datasets.transfer import show_downloads
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
 from node.cli.progress import byte_bar, row_bar
-from node.common.units import counted
 from node.edge.vault import OrphanCleanup
 
 Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]

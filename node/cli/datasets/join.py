@@ -5,10 +5,10 @@ from typing import Annotated, Any
 import typer
 
 from node.api.data_results import Joined
+from node.app.text.units import counted
 from node.cli.basics import Json, Yes, print_json, print_text
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
-from node.common.units import counted
 
 
 def join(

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.authoring.files.schemafile import RARE_ROWS, rare_categories, read_schema_file
+from node.app.authoring.files.schemafile import RARE_ROWS, rare_categories, read_schema_file
 from node.cli.basics import CommandError, Json, Yes, console, print_json, print_table, sanitize, write_out
 from node.cli.common import call_member, publish
 from node.cli.daemon import print_truncation_hint

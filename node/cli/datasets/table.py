@@ -9,13 +9,13 @@ import typer
 
 from node.api.converting import NotConverted
 from node.api.tables import Checked
+from node.app.text.units import counted
 from node.base.config_files import read_config_text
 from node.base.file_limits import OversizedError
 from node.cli.basics import INTEGER_MAX, CommandError, Json, console, print_json, print_note, print_table
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import ReadAs
 from node.cli.progress import byte_bar
-from node.common.units import counted
 
 if TYPE_CHECKING:
     # For annotations only: it loads pyarrow, which the daemon and most commands do not need.

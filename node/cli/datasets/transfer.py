@@ -9,10 +9,10 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TimeE
 
 from node.api import Member
 from node.api.shapes import Arrival
+from node.app.text.terminal import text_column
+from node.app.text.units import counted
 from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, console, print_json, print_table
 from node.cli.common import call_member, publish
-from node.common.terminal import text_column
-from node.common.units import counted
 
 Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]
 Version = Annotated[

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from node.api import Member, NotAccepted, Outcome
-from node.authoring.files.jobfile import DEADLINE_MS
+from node.app.authoring.files.jobfile import DEADLINE_MS
 from node.cli.basics import CommandError, Json, MemberFolder, WithDerived, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt, is_interactive
@@ -15,6 +15,7 @@ from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.group import JobId
 from node.cli.jobs.protections import print_averaging, print_protections, suggest_job_data
 from node.cli.jobs.status import missing_approvals, start_advice
+from node.edge.rpc import OperatorError
 from node.ledger.contracts.training import (
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
@@ -22,7 +23,6 @@ from node.ledger.contracts.training import (
     ROUNDS_MAX,
     START_WITH_MIN,
 )
-from node.operator import OperatorError
 
 
 def propose(

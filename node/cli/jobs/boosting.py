@@ -5,9 +5,9 @@ from typing import Final
 
 from node.api.shapes import Boosting, Job
 from node.app.jobs.progress import early_stop, format_loss, loss_name, pooled_losses, round_count
+from node.app.text.units import counted
 from node.cli.basics import print_table
 from node.cli.jobs.metrics import local_metric_rows, number
-from node.common.units import counted
 
 LINES_MAX: Final = 20
 """How many of a job's rounds `job watch` prints after the first."""

@@ -10,30 +10,30 @@ import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
 
 from node.api.jobs import Tried
-from node.authoring.files.job_forms import form_of
-from node.authoring.files.protection_tables import AUTO_PARTICIPANTS_MIN
+from node.app.authoring.files.job_forms import form_of
+from node.app.authoring.files.protection_tables import AUTO_PARTICIPANTS_MIN
+from node.app.text.disclosures import LEARN_HISTOGRAMS
+from node.app.text.terminal import text_column
+from node.app.text.units import counted
 from node.base.limits import GROUP_IDS
+from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
+from node.base.ml.selection import resolution_notes
 from node.cli.basics import Json, console, print_json, print_table
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.naive import print_naive
-from node.common.disclosures import LEARN_HISTOGRAMS
-from node.common.terminal import text_column
-from node.common.units import counted
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe
 from node.ledger.contracts.training import ROUNDS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
-from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
-from node.ml.selection import resolution_notes
 
 if TYPE_CHECKING:
     # For annotations only: these modules load pyarrow and torch.
+    from node.base.ml.metrics import Evaluation
     from node.learning.backends.interface import Boosted
     from node.learning.evaluation.dry_run import Trial
-    from node.ml.metrics import Evaluation
 
 VALUE_BYTES = 4
 FEATURES_SHOWN = 5

@@ -10,8 +10,9 @@ import typer
 
 from node.api import Member
 from node.api.member import known_protocol
-from node.authoring.drafts.program import require_replaceable
-from node.authoring.drafts.templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
+from node.app.authoring.drafts.program import require_replaceable
+from node.app.authoring.drafts.templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
+from node.app.text.units import counted
 from node.cli.basics import CommandError, MemberFolder, console, print_note, print_table, write_out
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
@@ -30,13 +31,12 @@ from node.cli.jobs.draft_options import (
     reject_options,
 )
 from node.cli.progress import byte_bar
-from node.common.units import counted
 from node.learning.spec.families import DRAFTABLE
 from node.ledger.contracts.training import PARTICIPANTS_MAX
 
 if TYPE_CHECKING:
     # For annotations only: loads pyarrow.
-    from node.authoring.drafts.columns import Input
+    from node.app.authoring.drafts.columns import Input
 
 CLASSES_SHOWN = 10
 
@@ -200,7 +200,7 @@ def _from_table(
     series: _Series,
 ) -> None:
     # Imported lazily: loads pyarrow.
-    from node.authoring.drafts.job import require_options
+    from node.app.authoring.drafts.job import require_options
 
     if model is not None:
         require_options(DRAFTABLE[model], event=event, epsilon=epsilon)
@@ -273,8 +273,8 @@ def _from_script(
     if data is None:
         raise CommandError("the draft runs the script up to its loop, so give it your data with --data PATH")
     # Imported lazily: loads torch.
+    from node.app.authoring.drafts.script import draft_script
     from node.app.consent.lifecycle.environments import command_environment
-    from node.authoring.drafts.script import draft_script
 
     out = target.out
     draft = draft_script(
@@ -309,7 +309,7 @@ def _from_flower(
     node_config: Sequence[str],
 ) -> None:
     # Imported lazily: loads torch.
-    from node.authoring.drafts.flower import draft_flower
+    from node.app.authoring.drafts.flower import draft_flower
 
     out = target.out
     draft = draft_flower(

@@ -9,7 +9,7 @@ from node.api import Outcome
 from node.cli.basics import Json, MemberFolder, suggest, suggest_data
 from node.cli.common import call_member, publish
 from node.cli.jobs.protections import print_protections, suggest_job_data
-from node.operator import OperatorError
+from node.edge.rpc import OperatorError
 
 
 def evaluate(

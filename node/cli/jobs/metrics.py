@@ -5,10 +5,10 @@ from typing import Any
 
 from node.app.jobs.progress import pooled_losses, round_count
 from node.app.jobs.selection import overall_score
+from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.cli.basics import console, print_table
 from node.cli.jobs.pooled_scores import membership_change, print_pooled
 from node.learning.spec.job import JobSpec
-from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 
 _BARS = "▁▂▃▄▅▆▇█"
 DIFFERENT_SCORERS = (

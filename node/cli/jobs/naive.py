@@ -1,9 +1,9 @@
 """Prints how a model compares with naive rules."""
 
+from node.app.text.units import counted
+from node.base.ml.metrics import format_metric
 from node.cli.basics import print_table, print_text
-from node.common.units import counted
 from node.learning.evaluation.reports import NAIVE_METRIC_TITLES, NaiveComparison
-from node.ml.metrics import format_metric
 
 
 def print_naive(naive: NaiveComparison | None) -> None:

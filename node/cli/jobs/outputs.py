@@ -5,9 +5,9 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Outputs
+from node.app.text.units import counted
 from node.cli.basics import Json, print_json, print_note, print_table
 from node.cli.common import call_member
-from node.common.units import counted
 
 FILES_SHOWN_MAX = 200
 

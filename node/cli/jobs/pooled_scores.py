@@ -3,10 +3,10 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from node.app.text.member_lists import some_of
+from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.cli.basics import print_table, print_text
-from node.common.member_lists import some_of
 from node.learning.spec.job import JobSpec
-from node.ml.metrics import REPORTED_ROWS_MIN
 
 
 def print_pooled(job: Mapping[str, Any]) -> None:

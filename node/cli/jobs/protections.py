@@ -6,12 +6,12 @@ from typing import Any
 
 from node.app.jobs.protections import TOPICS
 from node.app.jobs.terms import describe_terms
+from node.base.ml.ports import LearnerError
 from node.cli.basics import print_note, print_table, print_text, suggest_data
+from node.edge.rpc.shapes import Job
 from node.learning.spec.families import family_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import waived_protections
-from node.ml.ports import LearnerError
-from node.operator.shapes import Job
 
 
 def print_protections(protections: Mapping[str, str]) -> None:

@@ -2,9 +2,9 @@
 
 from node.api.shapes import Job
 from node.app.jobs import evaluation_text
+from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.cli.basics import print_table, print_text
 from node.learning.spec.job import JobSpec
-from node.ml.metrics import REPORTED_ROWS_MIN
 
 
 def print_scores(job: Job) -> None:

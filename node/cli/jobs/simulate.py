@@ -92,8 +92,8 @@ def simulate(
 
     Example: lepton simulate train.py --data site-a --data site-b --out model.pt -- --lr 0.01
     """
-    from node.simulation import client
-    from node.simulation.request import SimulationError
+    from node.api.simulation import client
+    from node.api.simulation.request import SimulationError
 
     failure = None
     try:

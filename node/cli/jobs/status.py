@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from itertools import groupby
 
 from node.app.jobs.failing import fails_everywhere, is_failing
+from node.app.text.member_lists import offline_members, some_of
+from node.app.text.units import counted
 from node.base.messages import as_note
 from node.cli.basics import stopped_here, suggest
-from node.common.member_lists import offline_members, some_of
-from node.common.units import counted
-from node.operator.shapes import Job, JobSummary, Status
+from node.edge.rpc.shapes import Job, JobSummary, Status
 
 UPGRADE_ADVICE = (
     "After a protocol upgrade, two of three participants can continue without the third. "

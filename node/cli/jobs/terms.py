@@ -4,16 +4,16 @@ import json
 from typing import Any
 
 from node.api.shapes import Job
+from node.app.authoring.files.about_table import about_rows
 from node.app.jobs.progress import reason_of, round_count
 from node.app.jobs.selection import why_stopped
 from node.app.jobs.terms import constraint_rows, describe_terms, series_rows, sharing_members
-from node.authoring.files.about_table import about_rows
+from node.app.text.member_lists import LISTED_MAX, some_of
+from node.app.text.units import counted
 from node.cli.basics import print_table, suggest
 from node.cli.jobs.boosting import activity
 from node.cli.jobs.protections import print_protections, print_waived_protections
 from node.cli.jobs.status import UPGRADE_ADVICE, failing, false_sums, job_state, paused, start_advice, unused_rows
-from node.common.member_lists import LISTED_MAX, some_of
-from node.common.units import counted
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import count_heading
 

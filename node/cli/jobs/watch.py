@@ -10,6 +10,7 @@ from node.api import Member
 from node.api.shapes import Job, Status
 from node.app.jobs.progress import round_count
 from node.app.jobs.selection import why_stopped
+from node.app.text.member_lists import LISTED_MAX, offline_members, some_of
 from node.cli.basics import (
     CommandError,
     Json,
@@ -27,7 +28,6 @@ from node.cli.jobs.group import JobId
 from node.cli.jobs.metrics import round_line, rounding_note
 from node.cli.jobs.scores import print_scores
 from node.cli.jobs.status import Notices, job_state, local_error, missing_approvals, unused_rows
-from node.common.member_lists import LISTED_MAX, offline_members, some_of
 from node.learning.spec.job import JobSpec
 
 

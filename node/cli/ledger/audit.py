@@ -11,13 +11,13 @@ from rich.progress import BarColumn, Progress
 
 from node.api import Member
 from node.api.oversight.audit_wording import display_text, grant_limits
+from node.app.documents.auditfile import audit_text, readable_audit
 from node.app.folder.settings import Folder
+from node.app.text.terminal import text_column
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text, write_out
 from node.cli.common import call_member
 from node.cli.ledger.audit_trail import show_integrity, show_trail
 from node.cli.ledger.statement import show_statement
-from node.common.terminal import text_column
-from node.documents.auditfile import audit_text, readable_audit
 from node.ledger.audit import Audit, joined
 
 if TYPE_CHECKING:

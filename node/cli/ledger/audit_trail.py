@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING
 
+from node.app.text.units import counted
 from node.cli.basics import print_table, print_text, sanitize
-from node.common.units import counted
 
 if TYPE_CHECKING:
     from node.api.audit import AuditReport, DataSummary

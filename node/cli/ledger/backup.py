@@ -11,10 +11,10 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress
 from node.api import Member
 from node.app.admin import backup
 from node.app.folder.settings import Folder
+from node.app.text.terminal import text_column
+from node.app.text.units import counted
 from node.cli.basics import INTEGER_MAX, CommandError, Json, console, print_json, print_text
 from node.cli.common import call_member
-from node.common.terminal import text_column
-from node.common.units import counted
 from node.edge.storage import SqliteReader, StoreError, read_genesis
 from node.ledger.stored import Verified
 

@@ -8,11 +8,11 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress
 
 from node.api import Member
 from node.api.ledger import BlockSummary
+from node.app.text.terminal import text_column
+from node.app.text.units import counted
 from node.cli.basics import INTEGER_MAX, Json, console, print_json, print_table, print_text
 from node.cli.common import call_member
 from node.cli.ledger import backup
-from node.common.terminal import text_column
-from node.common.units import counted
 
 commands = typer.Typer(
     no_args_is_help=True,

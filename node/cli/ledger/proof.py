@@ -8,18 +8,18 @@ from typing import Annotated, Any
 import typer
 
 from node.api.oversight.audit_wording import display_text
+from node.app.documents.auditfile import FORMAT as AUDIT_FORMAT
+from node.app.documents.auditfile import audit_in, check_readable, readable_audit
+from node.app.documents.prooffile import proof_in, read_proof_json, readable
+from node.app.documents.statement import FORMAT as STATEMENT_FORMAT
+from node.app.documents.statement import verify_statement
+from node.app.text.units import counted
 from node.cli.basics import CommandError, Json, print_json, print_note, print_table, print_text, sanitize, write_out
 from node.cli.common import call_member
 from node.cli.ledger.audit import show_audit
 from node.cli.ledger.statement import show_statement
 from node.cli.models.card import is_html, show_verified_card
 from node.cli.statistics.result_page import is_result_page, show_verified_result
-from node.common.units import counted
-from node.documents.auditfile import FORMAT as AUDIT_FORMAT
-from node.documents.auditfile import audit_in, check_readable, readable_audit
-from node.documents.prooffile import proof_in, read_proof_json, readable
-from node.documents.statement import FORMAT as STATEMENT_FORMAT
-from node.documents.statement import verify_statement
 from node.edge.storage import read_genesis
 from node.ledger.audit import Audit, joined, verify_audit
 from node.ledger.inclusion import Proof, StateKeyProof, verify_proof

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from node.api.oversight.audit_wording import grant_limits, versions_text
+from node.app.text.timestamps import iso, until_text
+from node.app.text.units import counted
 from node.cli.basics import print_table, print_text, sanitize
-from node.common.timestamps import iso, until_text
-from node.common.units import counted
 
 Entry = dict[str, Any]
 

@@ -48,7 +48,7 @@ def write_data(
     if out.exists():
         raise CommandError(f"{out} already exists; choose another file with --out")
     # Imported here, as below, because it loads torch, which would slow down the help.
-    from node.local.practice import write_example
+    from node.app.practice.practice import write_example
 
     rows = write_example(name.value, out)
     print_text(f"Wrote {len(rows):,} rows and {rows.num_columns} columns to {out}.")
@@ -86,9 +86,9 @@ def start(
         raise CommandError("--read-as applies only to a table that is divided; give it when a member approves")
     if network.exists() and any(network.iterdir()):
         raise CommandError(f"{network} is not empty; choose another folder")
-    from node.local import signals
-    from node.local.practice import start_network
-    from node.simulation.partition import Division, divide, site_names
+    from node.api.simulation.partition import Division, divide, site_names
+    from node.app.practice import signals
+    from node.app.practice.practice import start_network
 
     with tempfile.TemporaryDirectory(prefix="lepton-") as scratch:
         if divides:
@@ -113,7 +113,7 @@ def stop(network: Network) -> None:
 
     Example: lepton practice stop demo
     """
-    from node.local.practice import stop_network
+    from node.app.practice.practice import stop_network
 
     stopped = asyncio.run(stop_network(network))
     print_text(f"Stopped {', '.join(stopped)}." if stopped else "No member was running.")

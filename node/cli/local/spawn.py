@@ -103,9 +103,9 @@ def spawn(
     if flower or script:
         _check_own_loop(scenario, script, flower, model, epsilon)
     # Imported here because it loads torch, which would slow down every other command.
-    from node.local.command import SpawnOptions, spawn
-    from node.local.hints import Hints
-    from node.local.protections import Protections
+    from node.app.practice.command import SpawnOptions, spawn
+    from node.app.practice.hints import Hints
+    from node.app.practice.protections import Protections
 
     protections = Protections(secure, None if rule is None else rule.value, epsilon)
     options = SpawnOptions(

@@ -7,16 +7,16 @@ from typing import Annotated
 import typer
 from rich.text import Text
 
+from node.app.text.terminal import plain_console
+from node.app.text.units import counted
+from node.base.ml.metrics import C_INDEX, format_metric
 from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.naive import print_naive
 from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
-from node.common.terminal import plain_console
-from node.common.units import counted
 from node.learning.evaluation.reports import MODEL_TITLES, NAIVE_METRIC_TITLES, Estimate, ModelComparison, ModelReport
 from node.ledger.contracts.training import ROUNDS_MAX
-from node.ml.metrics import C_INDEX, format_metric
 
 FINE_TUNED_WARNING = (
     "It is not the model that the network agreed on. It is not differentially private, and can reveal the rows that "

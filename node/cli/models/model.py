@@ -15,6 +15,7 @@ from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import loss_name
 from node.app.jobs.selection import overall_score
 from node.app.jobs.terms import constraint_rows, series_rows
+from node.app.text.units import counted
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.cli.basics import (
@@ -34,7 +35,6 @@ from node.cli.models.card import card
 from node.cli.models.evaluation import FINE_TUNED_WARNING, evaluate, finetune
 from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.cli.models.prediction import predict
-from node.common.units import counted
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import count_heading, describe_privacy
 

@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from node.api.models import Predictions
+from node.app.text.units import counted
 from node.cli.basics import (
     CommandError,
     console,
@@ -20,7 +21,6 @@ from node.cli.basics import (
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import Missing, ReadAs, Real
 from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
-from node.common.units import counted
 
 SHOWN_ROWS = 10
 SHOWN_COLUMNS = 5

@@ -9,13 +9,13 @@ import typer
 
 from node.app.folder.creation import draft_network, install_network, keep_peers, sign_network
 from node.app.folder.settings import Folder
+from node.app.text.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
+from node.app.text.units import counted
+from node.app.text.versions import installed_cel_version
 from node.base.types import Parameters, chain_id, predecessor_of
 from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member, prompt_passphrase
 from node.cli.networks import join, membership, refound
-from node.common.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
-from node.common.units import counted
-from node.common.versions import installed_cel_version
 from node.edge.storage import GenesisDraft, read_genesis_draft, readable_card
 from node.edge.storage.genesis import readable_predecessor
 

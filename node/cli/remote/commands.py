@@ -4,9 +4,9 @@ import shlex
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
 
+from node.app.operations.table import remote_commands
 from node.base.extras import require_complete
 from node.base.messages import Message, render
-from node.operations.table import remote_commands
 
 SUGGESTED_COMMANDS: Final = (
     Message.command("status"),

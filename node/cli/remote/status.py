@@ -4,11 +4,11 @@ from typing import Any
 
 from node.api import Member
 from node.api.remote import RemoteMember
+from node.app.text.member_lists import offline_members, some_of
 from node.cli.basics import MemberFolder, print_json, print_table, suggest
 from node.cli.common import call_member
 from node.cli.findings import finding_rows
 from node.cli.inbox import inbox_rows
-from node.common.member_lists import offline_members, some_of
 
 
 def list_of(member: MemberFolder, topic: str) -> Any:

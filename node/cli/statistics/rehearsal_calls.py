@@ -17,9 +17,9 @@ from node.analytics.spec.kinds import KINDS
 from node.api import QueryBlocked
 from node.api.errors import InvalidArgument
 from node.api.http.documents import arguments_of, meaning_of, reply_of
+from node.api.simulation.rehearsal import Rehearsal, Setup
 from node.base.errors import ExplainedError, describe_errors
 from node.base.messages import Message
-from node.simulation.rehearsal import Rehearsal, Setup
 
 _METHODS: Final = ("studies.get", "stats.result", "stats.download", *(f"stats.{kind}" for kind in KINDS))
 

@@ -55,7 +55,7 @@ def _queries(member: Member, source: Source) -> "Queries":
     """The queries of a rehearsal, of one file, or else of the member."""
     reading: dict[str, Any] = {name: getattr(source, name) or () for name in ("read_as", "missing", "real", "derive")}
     if source.data and (len(source.data) > 1 or source.split_by):
-        from node.simulation.rehearsal import Rehearsal, Setup
+        from node.api.simulation.rehearsal import Rehearsal, Setup
 
         return Rehearsal(Setup([("", path) for path in source.data], source.split_by, **reading))
     if source.data:

@@ -8,6 +8,8 @@ import typer
 
 from node.api import Member
 from node.api.shapes import QuerySummary, Study
+from node.app.text.member_lists import LISTED_MAX, offline_members, some_of
+from node.app.text.timestamps import iso
 from node.cli.basics import (
     Json,
     print_json,
@@ -20,9 +22,7 @@ from node.cli.basics import (
 from node.cli.common import call_member
 from node.cli.daemon import print_truncation_hint
 from node.cli.studies.actions import Force, OptionalStudyId, require_writable
-from node.common.member_lists import LISTED_MAX, offline_members, some_of
-from node.common.timestamps import iso
-from node.operator.study_shapes import StudyPrivacy
+from node.edge.rpc.study_shapes import StudyPrivacy
 
 
 def show(
@@ -86,7 +86,7 @@ def _print_plan(study: Study, offline: list[str]) -> None:
     from node.analytics.spec.plan import Cohort
     from node.api.study.choice import plan_of
     from node.api.study.text import term_rows
-    from node.authoring.files.plan_changes import cohort_rows, column_rows
+    from node.app.authoring.files.plan_changes import cohort_rows, column_rows
 
     print_table(study["name"], ["", ""], term_rows(study, offline))
     if study["plan"] is None:
@@ -113,7 +113,7 @@ def _offline_owners(context: typer.Context, study: Study) -> list[str]:
 def _query_row(query: QuerySummary, privacy: StudyPrivacy | None, offline: list[str]) -> tuple[str, ...]:
     from node.analytics.reports.numbers import share_text
     from node.api.study.text import state_text
-    from node.common.query_text import query_text
+    from node.app.text.query_text import query_text
 
     outcome = state_text(query["state"], query["reason"])
     if query.get("stopped_here"):

@@ -2,11 +2,11 @@
 
 import typer
 
+from node.app.text.member_lists import some_of
 from node.cli.basics import Json, print_json, print_table, suggest
 from node.cli.daemon import call_daemon, print_truncation_hint, remote_status
-from node.common.member_lists import some_of
-from node.operator import topics
-from node.operator.study_shapes import StudySummary
+from node.edge.rpc import topics
+from node.edge.rpc.study_shapes import StudySummary
 
 
 def list_studies(context: typer.Context, json: Json = False) -> None:

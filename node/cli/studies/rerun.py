@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from node.app.text.units import counted
 from node.cli.basics import CommandError, Json, print_json, print_note, print_text, sanitize
 from node.cli.common import call_member
 from node.cli.progress import item_bar
-from node.common.units import counted
 
 if TYPE_CHECKING:
     # For annotations only: it loads numpy.

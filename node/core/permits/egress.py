@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from node.base.ml.accounting import DEFAULT_DELTA, cost_of
 from node.core.permits.entries import Exposure
-from node.ml.accounting import DEFAULT_DELTA, cost_of
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from node.base.sandbox.seeding import Seeding
+from node.base.sandbox.serving import connect, limit_memory
+from node.base.sandbox.source import TOP_LEVEL, program_folder, run_source, why_it_failed
 from node.base.work import (
     FILES_BYTES_MAX,
     FILES_MAX,
@@ -27,9 +30,6 @@ from node.base.work import (
     plain_file_name,
 )
 from node.edge.compute.values import from_json, to_extended_json, to_input_json, to_json
-from node.programs.seeding import Seeding
-from node.programs.serving import connect, limit_memory
-from node.programs.source import TOP_LEVEL, program_folder, run_source, why_it_failed
 
 REQUESTS_WAITING_MAX: Final = 1
 FAILURE_CHARACTERS_MAX: Final = 1000

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from node.base.gpus import Gpu, visible_gpus
+from node.base.sandbox.memory import process_tree
+from node.base.sandbox.sandbox import uses_sandbox
 from node.base.work import ItemResult, Resources, WorkProgram, WorkRange
 from node.edge.compute.gpu_locks import LockedGpus, lock_gpus
 from node.edge.compute.slots import PendingItems, Room, fits
 from node.edge.compute.usage import whole_machine
 from node.edge.compute.worker import Worker
-from node.programs.memory import process_tree
-from node.programs.sandbox import uses_sandbox
 
 IDLE_S: Final = 30.0
 """How long an idle process is kept."""

@@ -9,8 +9,8 @@ from node.base import cgroups
 from node.base.extras import optional_imports
 from node.base.gpus import visible_gpus
 from node.base.machine import usable_cores
+from node.base.sandbox.memory import memory_used, process_tree
 from node.base.work import Resources
-from node.programs.memory import memory_used, process_tree
 
 with optional_imports("psutil"):
     import psutil

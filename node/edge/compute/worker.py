@@ -20,6 +20,10 @@ from node.base.documents import read_json
 from node.base.environment import child_environment
 from node.base.errors import describe_errors
 from node.base.gpus import VISIBLE_VARIABLE, Gpu, gpu_files
+from node.base.sandbox.background import command
+from node.base.sandbox.framing import FrameError, cut_body
+from node.base.sandbox.process import GONE, ChildProcess
+from node.base.sandbox.sandbox import FILES, SandboxCommand, SandboxError, confine
 from node.base.work import (
     FILES_BYTES_MAX,
     FILES_MAX,
@@ -30,10 +34,6 @@ from node.base.work import (
     WorkRange,
     plain_file_name,
 )
-from node.programs.background import command
-from node.programs.framing import FrameError, cut_body
-from node.programs.process import GONE, ChildProcess
-from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine
 
 START_S: Final = 120.0
 """How long a program may take to be imported."""

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Protocol
 
 from node.base.crypto import digest
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.base.work import FILES_BYTES_MAX, ItemResult, Resources, WorkEngine, WorkError, WorkRange, without_details
 from node.core.tasks.attempts import spans_of
@@ -34,7 +35,6 @@ from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import RangeId, Span, Task
 from node.ledger.contracts.tasks.ranges import is_within
-from node.ml.ports import LearnerError
 
 POLL_S = 1.0
 """How often a range checks that it is still permitted, and whether its held result was reviewed."""

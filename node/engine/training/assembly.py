@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.base.byte_progress import ByteProgress
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.core.averaging.sum import Chunk, Result, RuleError, Total
 from node.core.averaging.sum.masks import Unmasker
@@ -15,7 +16,6 @@ from node.engine.training.algorithms.interface import Advance, Algorithm, State
 from node.engine.training.file_drafts import FileDrafts
 from node.engine.training.files import TrainingFiles
 from node.ledger.contracts.training import TrainingRound, sums_of
-from node.ml.ports import LearnerError
 
 CHUNKS_PER_ARRIVAL = 2
 """An arriving chunk also pays for one that waits, such as of this member's own sum. More would stall the download."""

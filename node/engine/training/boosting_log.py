@@ -15,13 +15,13 @@ from typing import Final
 from pydantic import TypeAdapter
 
 from node.base.atomic_files import atomic_write
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.edge.storage.files import PRIVATE_MODE, make_private_folder
 from node.engine.training.files import job_folder
 from node.learning.spec.forest import Forest
 from node.learning.spec.modelfile import open_forest
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 
 DONE: Final = "done"
 """The stage of a job that has its model."""

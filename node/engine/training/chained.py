@@ -11,6 +11,7 @@ from typing import Any, assert_never
 import numpy as np
 
 from node.base.crypto import digest, shared_secret
+from node.base.ml.ports import LearnerError
 from node.base.ports import BulkRefused, Keyring, Signer
 from node.base.types import Digest, OrgId, PublicKey, Tick
 from node.core.averaging import chained
@@ -32,7 +33,6 @@ from node.engine.training.threads import to_thread_if_large
 from node.engine.training.trainer import Trainer
 from node.ledger.contracts import training
 from node.ledger.contracts.training import CHAINED_SUMS_MAX, Checkpoint, Ending, JobView
-from node.ml.ports import LearnerError
 
 KEY_POLL_S = 1.0
 QUERY_CHECKPOINT_AFTER_MS = 60_000

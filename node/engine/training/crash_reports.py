@@ -9,14 +9,14 @@ from typing import Final
 
 from node.base.codec import encode
 from node.base.messages import Message
+from node.base.ml.ports import Crash
 from node.base.ports import Transport
+from node.base.sandbox.crashes import EXCEPTIONS
 from node.base.types import Digest, OrgId, PeerMessage, TrainingProgress
 from node.engine.training.consent import CRASHES_MAX
 from node.engine.training.step import Services
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, job
-from node.ml.ports import Crash
-from node.programs.crashes import EXCEPTIONS
 
 JOBS_MAX: Final = 64
 _FILE_CHARACTERS_MAX: Final = 120

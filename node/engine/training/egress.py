@@ -10,6 +10,8 @@ from typing import assert_never
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.query import Query
 from node.base.limits import MASKING_SITES_MIN
+from node.base.ml.accounting import epsilon_of
+from node.base.ml.ports import LearnerError
 from node.core.permits import EgressPolicy, Exposure
 from node.core.permits.egress import Violation, violations
 from node.engine.exposure import job_exposure, study_exposure
@@ -19,8 +21,6 @@ from node.learning.spec.preprocessing import declared_length
 from node.learning.spec.privacy import describe_unit
 from node.learning.trees.boosting import length_bound
 from node.ledger.contracts.training import JobState, JobView
-from node.ml.accounting import epsilon_of
-from node.ml.ports import LearnerError
 
 
 def job_violations(policy: EgressPolicy, job: JobView) -> list[str]:

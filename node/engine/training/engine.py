@@ -18,6 +18,7 @@ import structlog
 from structlog.contextvars import bind_contextvars
 
 from node.base.codec import encode
+from node.base.ml.ports import Learner, LearnerError
 from node.base.ports import Clock, Entropy, Keyring, Sealer, StateReader, Transport, Writes
 from node.base.types import ZERO_DIGEST, Digest, Height, OrgId, PublicKey, Tick, TrainingProgress
 from node.core.averaging.round_plan import EGRESS_RULE, FAILED_RULE, PERMISSION_RULE
@@ -67,7 +68,6 @@ from node.engine.training.step import Services
 from node.engine.training.trainer import Trainer
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView, Late, awaited, job
-from node.ml.ports import Learner, LearnerError
 
 CATCH_UP_MS = 500
 """While catching up, wait for the next block before acting, but at most this long: a peer may lie about its height."""

@@ -19,6 +19,8 @@ from node.base.buffers.storage import Allocator, allocator_for
 from node.base.byte_progress import ByteProgress
 from node.base.codec import DecodeError, decode, encode
 from node.base.documents import read_object
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics
@@ -41,8 +43,6 @@ from node.engine.training.updates import OwnUpdate, open_update, write_update
 from node.learning.spec.pooled_scores import PooledScores
 from node.learning.worker.local_state import prune_local
 from node.ledger.contracts.training import LeafHash
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 
 MODELS_KEPT = 20
 """The default number of rounds whose models are kept for each job."""

@@ -3,6 +3,7 @@
 import asyncio
 from typing import Final
 
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.engine.exchange import Watch
 from node.engine.training.models import Models
@@ -10,7 +11,6 @@ from node.engine.training.round_data import RunningRound
 from node.engine.training.site import Rows
 from node.engine.training.step import Services
 from node.ledger.contracts.training import JobState, JobView
-from node.ml.ports import LearnerError
 
 FINISH_S_MAX: Final = 3600
 """The job is over, so its program must not hold the data and a worker indefinitely."""

@@ -4,10 +4,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.base.buffers.storage import stays_on_disk
+from node.base.ml.ports import LearnerError
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import declared_length
 from node.ledger.contracts.training import JobView
-from node.ml.ports import LearnerError
 
 BYTES_PER_KEPT_ROUND: Final = 1 << 30
 """The largest model before protocol version 6, so that an upgrade deletes nothing of an earlier job."""

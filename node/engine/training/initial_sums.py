@@ -10,6 +10,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.base.ports import Signer
 from node.base.types import ZERO_DIGEST, OrgId, PublicKey
 from node.core.averaging import chained
@@ -20,7 +21,6 @@ from node.engine.training.chain_links import ChainLinks
 from node.engine.training.chained import ChainedSums, digest_of
 from node.engine.training.files import file_digest
 from node.engine.training.step import Step
-from node.ml.ports import LearnerError
 
 POLL_S: Final = 0.2
 NEVER_MS: Final = 1 << 62

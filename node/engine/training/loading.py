@@ -11,8 +11,8 @@ from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest
-from node.ml.ports import LearnerError
 
 T = TypeVar("T")
 

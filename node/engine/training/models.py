@@ -15,6 +15,7 @@ from pathlib import Path
 from node.base.buffers.mapped import read_or_map
 from node.base.buffers.storage import stays_on_disk
 from node.base.buffers.views import Buffer
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.core.averaging.round_plan import LOST_RULE
 from node.core.averaging.sum import Layout, RuleError
@@ -33,7 +34,6 @@ from node.engine.training.step import Services, Step, model_download
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, TrainingRound
 from node.ledger.contracts.training import training_round as round_record
-from node.ml.ports import LearnerError
 
 POLL_S = 0.1
 

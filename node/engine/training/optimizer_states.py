@@ -8,6 +8,7 @@ import asyncio
 from functools import partial
 from pathlib import Path
 
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.engine.exchange import File, Watch
 from node.engine.training.heartbeat import Heartbeat
@@ -15,7 +16,6 @@ from node.engine.training.requests import OptimizerRequest
 from node.engine.training.step import Services
 from node.learning.spec.server_optimizers import OptimizerState
 from node.ledger.contracts.training import JobView
-from node.ml.ports import LearnerError
 
 
 def state_download(job: JobView, training_round: int, digest: Digest, values: int, folder: Path) -> File:

@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.core.averaging import PrepareOutcome
 from node.engine.training.algorithms.script_sums import ScriptSums
@@ -14,7 +15,6 @@ from node.engine.training.pieces import StatisticsPiece
 from node.engine.training.report import Report
 from node.engine.training.starts import StartFiles
 from node.engine.training.step import Services, Step, root_of
-from node.ml.ports import LearnerError
 
 
 class Preprocessor:

@@ -4,10 +4,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from node.base.messages import has_code, recognize
+from node.base.ml.precision import CLIPPED_CODE
 from node.base.types import Digest, OrgId
 from node.engine.training.activities import ACTIVITIES
 from node.ledger.contracts.training import JobView
-from node.ml.precision import CLIPPED_CODE
 
 LOSSES_KEPT_MAX = 200
 

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 
+from node.base.ml.metrics import Evaluation
 from node.base.types import Digest
 from node.engine.training.boosting_log import BoostingLog, BoostingProgress
 from node.engine.training.files import read_pooled
@@ -14,7 +15,6 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.pooled_scores import PooledScores
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, job
-from node.ml.metrics import Evaluation
 
 
 class Results:

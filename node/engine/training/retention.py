@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.core.averaging.round_plan import has_left
 from node.engine.exchange import Watch
@@ -23,7 +24,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
 from node.ledger.contracts.training import job as read_job
 from node.ledger.contracts.training import training_round as round_record
-from node.ml.ports import LearnerError
 
 T = TypeVar("T")
 

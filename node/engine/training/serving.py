@@ -22,6 +22,7 @@ from typing import Any
 from node.base.buffers.spool import Spool
 from node.base.buffers.storage import Readable
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics, statistics_digest
@@ -51,7 +52,6 @@ from node.ledger.contracts.training import (
     training_round,
     why_not_leaves,
 )
-from node.ml.ports import LearnerError
 
 
 class Server:

@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 
 from node.base.messages import Message
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.core.scheduling import retry_after_ms
 from node.engine.training.heartbeat import STEP_MS_MAX, Heartbeat
@@ -19,8 +21,6 @@ from node.engine.training.secure.holding import secure_round
 from node.engine.training.step import Services, Step
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobView
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 
 T = TypeVar("T")
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.core.averaging import InputStatus, LedgerView, statistics_digest
 from node.core.averaging.round_plan import (
@@ -33,7 +34,6 @@ from node.engine.training.step import Services, Step, root_of
 from node.engine.training.updates import OwnUpdate
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobView, Phase
-from node.ml.ports import LearnerError
 
 _CAUSES: Final = {
     FAILED_RULE: "it could not read its data or compute its histograms",

@@ -18,6 +18,7 @@ from pathlib import Path
 from node.base.buffers.mapped import read_or_map
 from node.base.buffers.views import Buffer
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.edge.storage.files import PUBLIC_MODE, make_private_folder, write_parts_atomically
 from node.engine.exchange import File, Watch
@@ -32,7 +33,6 @@ from node.learning.spec.server_optimizers import OptimizerState
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
-from node.ml.ports import LearnerError
 
 STARTS = "starts"
 STAGED_S_MAX = 24 * 3600

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from node.base.ml.ports import Learner, LearnerError
 from node.base.ports import Clock, Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging import FetchLeaves, Work
@@ -20,7 +21,6 @@ from node.engine.training.requests import LeavesRequest, ModelRequest, ModelTail
 from node.engine.training.round_data import RunningRound
 from node.ledger.contracts.training import JobView, TrainingRound
 from node.ledger.contracts.training.types import LARGE_MODELS_SINCE
-from node.ml.ports import Learner, LearnerError
 
 REFUSED_MS = 1_000
 """How long all peers may refuse a sum, or data already reported missing, before it counts as lost."""

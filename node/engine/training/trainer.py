@@ -6,6 +6,7 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
+from node.base.ml.ports import LearnerError
 from node.base.types import ZERO_DIGEST
 from node.core.averaging import SaltedStatistics, TrainOutcome, inputs_of, statistics_digest
 from node.core.averaging.round_plan import CORRUPT_RULE, PERMISSION_RULE
@@ -25,7 +26,6 @@ from node.engine.training.updates import OwnUpdate
 from node.ledger.contracts.training import JobView, plan_ranges
 from node.ledger.contracts.training.types import EXPONENT_MIN
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
-from node.ml.ports import LearnerError
 
 ATTEMPTS_MAX: Final = 3
 """How often a member tries to train in a round that could fail without it."""

@@ -14,6 +14,7 @@ from pathlib import Path
 from node.base.buffers.storage import Allocator
 from node.base.byte_progress import ByteProgress
 from node.base.codec import decode, encode
+from node.base.ml.normalization import NormLayer, Span
 from node.base.ports import Sealer
 from node.base.types import Digest
 from node.core.averaging.fedavg import Buffers
@@ -21,7 +22,6 @@ from node.core.averaging.sum import CommittedUpdate, Encoded, Layout, Packer
 from node.edge.storage.files import PRIVATE_MODE, write_parts_atomically
 from node.engine.training.records import read_record, record
 from node.ledger.contracts.training import Aggregation, LeafHash
-from node.ml.normalization import NormLayer, Span
 
 _MARKER = b"\x03"
 _MARKER_WITHOUT_TRAILER = b"\x02"

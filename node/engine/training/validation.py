@@ -14,6 +14,7 @@ from node.analytics.spec.validation import Validate
 from node.analytics.sums.frame import Frame
 from node.base.buffers.mapped import read_or_map
 from node.base.messages import Message
+from node.base.ml.ports import Learner, LearnerError
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.engine.training.consent import Releases
@@ -25,7 +26,6 @@ from node.learning.spec.target import Target, target_of
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import JobState, JobView
-from node.ml.ports import Learner, LearnerError
 
 CONTINUATIONS_MAX: Final = 16
 _ALTERNATIVE: Final = Message.of("Each member can score the model on its own rows with `{lepton model evaluate}`.")

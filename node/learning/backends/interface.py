@@ -16,6 +16,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.base.buffers.views import Buffer
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
+from node.base.ml.precision import TensorPrecision
+from node.base.ml.selection import LOSS
 from node.learning.data.additions import notes_on_unseen
 from node.learning.data.examples import read_rows
 from node.learning.data.rows import Rows
@@ -29,10 +33,6 @@ from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.spec.trained_statistics import TrainedStatistics
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
-from node.ml.precision import TensorPrecision
-from node.ml.selection import LOSS
 
 if TYPE_CHECKING:
     from node.learning.training.parallel import Rank

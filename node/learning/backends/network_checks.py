@@ -9,6 +9,8 @@ from typing import Any, Final
 import numpy as np
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
+from node.base.ml.precision import TensorPrecision, precision_notes, precision_report, range_warnings
 from node.learning.backends.interface import DryRun, LocalJob
 from node.learning.backends.scaling import local_scaling
 from node.learning.data.additions import max_growth
@@ -32,8 +34,6 @@ from node.learning.training.local import train_rounds
 from node.learning.training.model import predict_each
 from node.learning.training.private_gradients import FailedRows
 from node.learning.training.validation import evaluate_network
-from node.ml.ports import LearnerError
-from node.ml.precision import TensorPrecision, precision_notes, precision_report, range_warnings
 
 _SUSPECT_ROWS_MIN: Final = 10
 _SUSPECT_SPAN_MIN: Final = 0.25

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from node.base.buffers.views import Buffer
+from node.base.ml.ports import LearnerError
 from node.learning.backends.interface import Model, Tuned, Tuner
 from node.learning.data.features import features_of, labels_of, weights_of
 from node.learning.data.rows import Rows
@@ -15,7 +16,6 @@ from node.learning.spec.recipe import Recipe
 from node.learning.training.local import train_rounds
 from node.learning.training.rescaling import rescaled
 from node.learning.training.validation import evaluate_network
-from node.ml.ports import LearnerError
 
 RATE_FACTORS: Final = (1.0, 3.0, 0.2)
 """Multiples of the job's learning rate to try. The smallest also helps if a single round already overfits."""

@@ -9,6 +9,7 @@ from typing import Any, Final
 import torch
 
 from node.base.buffers.views import Buffer
+from node.base.ml.metrics import Evaluation
 from node.learning.backends.interface import Backend, Contribution, DryRun, LocalJob, Model, Source, Step, Summary
 from node.learning.backends.network_checks import dry_run_network, probability_warnings
 from node.learning.backends.network_tuning import NetworkTuner
@@ -37,7 +38,6 @@ from node.learning.training.model import check_private_program, predict_each, tr
 from node.learning.training.parallel import join
 from node.learning.training.start_model import with_start_file
 from node.learning.training.validation import evaluate_network, network_outputs
-from node.ml.metrics import Evaluation
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,8 @@ from typing import Any, NoReturn
 import numpy as np
 
 from node.base.messages import Message
+from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, Evaluation
+from node.base.ml.ports import LearnerError
 from node.learning.backends.interface import Backend, LocalJob, Model, Source, Step, Summary
 from node.learning.data.additions import coded_differently
 from node.learning.data.code_scan import CODES_MAX
@@ -23,8 +25,6 @@ from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import OWN_COUNTS_NOTE, write_blob
 from node.learning.spec.variables import EVALUATION_VARIABLE
-from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, Evaluation
-from node.ml.ports import LearnerError
 from node.tables import describe_codes
 
 _NO_TRAINING = "An evaluation only scores its model."

@@ -11,6 +11,7 @@ import numpy as np
 
 from node.base.buffers.views import Buffer
 from node.base.messages import is_warning
+from node.base.ml.ports import LOCAL_BYTES_MAX, LearnerError
 from node.learning.backends.interface import Contribution, DryRun, LocalJob, Model, Source, Step, Summary
 from node.learning.backends.networks import NetworkBackend, NetworkData
 from node.learning.data.examples import read_rows
@@ -26,7 +27,6 @@ from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.sums import Values
 from node.learning.training.model import load
-from node.ml.ports import LOCAL_BYTES_MAX, LearnerError
 
 
 class ScriptBackend(NetworkBackend):

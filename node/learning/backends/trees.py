@@ -9,6 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.base.buffers.views import Buffer
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 from node.learning.backends.interface import Backend, Boosted, Contribution, DryRun, LocalJob, Model, Source, Step
 from node.learning.backends.scaling import local_scaling
 from node.learning.backends.tree_tuning import TreeTuner
@@ -34,8 +36,6 @@ from node.learning.trees.outputs import forest_outputs
 from node.learning.trees.prediction import margins, predictions
 from node.learning.trees.site import Site
 from node.learning.trees.table import Table, open_table, table_of
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 
 
 class TreeRows:

@@ -11,12 +11,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.learning.data.advice import codes_among
 from node.learning.data.parsing import Matching, is_example, parse_floats
 from node.learning.data.table import checked_batches, open_columns
 from node.learning.spec.columns import Boolean, Categorical, Numeric, Survival
 from node.learning.spec.recipe import Recipe
-from node.ml.ports import LearnerError
 from node.tables import SuspectedCode, as_text, describe_codes, parse_read_as, plain, typed
 from node.tables.matcher import Matcher
 from node.tables.missing_codes import find_codes_in_counts

@@ -8,6 +8,7 @@ from typing import Final
 import numpy as np
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Floats
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model, why_label_is_far
@@ -18,7 +19,6 @@ from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.preprocessing import Preprocessing, Standardization
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import NEUTRAL_SCALING
-from node.ml.ports import LearnerError
 from node.tables import SuspectedCode, describe_codes, find_missing_codes, parse_read_as
 
 FEW_VALUES: Final = 100

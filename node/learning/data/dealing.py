@@ -7,6 +7,7 @@ from typing import Any, Final
 import numpy as np
 import pyarrow as pa
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Indices
 from node.learning.data.holdout import Splitter
 from node.learning.data.rows import Rows
@@ -14,7 +15,6 @@ from node.learning.data.split import deal, periods
 from node.learning.data.timeline import Timeline, parse_timeline
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.split_rule import ByGroup, ByTime, split_rule
-from node.ml.ports import LearnerError
 from node.tables.matching import match_names
 
 _GROUPS_MIN: Final = 2

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.additions import additions_of
 from node.learning.data.anchors import anchors_of
 from node.learning.data.arrays import Floats, Indices
@@ -22,7 +23,6 @@ from node.learning.spec.columns import PART_SIZES, Date, Numeric, Survival
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, categories_of, write_blob
-from node.ml.ports import LearnerError
 
 if TYPE_CHECKING:
     # For annotations only: this module must not load torch.

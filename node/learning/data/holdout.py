@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Floats, Indices, Mask
 from node.learning.data.persons import person_indices, with_persons
 from node.learning.data.row_keys import Hashes, hashed, hashed_ids, hashed_rows, time_ranks
@@ -20,7 +21,6 @@ from node.learning.data.survival import times_and_events
 from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.split_rule import ByGroup, ByTime, split_rule
-from node.ml.ports import LearnerError
 
 HOLDOUT_DIVISOR: Final = 5
 """A fifth of the rows is held out."""

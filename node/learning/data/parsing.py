@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 
 from node import tables
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.read_hints import CELLWISE, LEGACY_MATCHING, zone_choice
 from node.learning.data.advice import (
     SHOWN_ROWS_MIN,
@@ -34,7 +35,6 @@ from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numer
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES
-from node.ml.ports import LearnerError
 from node.tables import as_text, cause_of, plain, typed
 from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, count_marks, is_checkbox, ticks
 from node.tables.compact_dates import placeholder_dates

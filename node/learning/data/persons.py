@@ -15,6 +15,7 @@ import pyarrow as pa
 
 from node.base.limits import GROUP_IDS
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.read_hints import zeroed_counts
 from node.learning.data.arrays import Indices, Mask
 from node.learning.data.rows import Rows
@@ -22,7 +23,6 @@ from node.learning.data.table import read_cells
 from node.learning.data.timeline import encode_ids
 from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import Recipe
-from node.ml.ports import LearnerError
 from node.tables import PersonColumn, TableError, file_source, find_person_column, parse_read_as
 
 if TYPE_CHECKING:

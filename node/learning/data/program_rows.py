@@ -4,11 +4,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from node.base.messages import Message
+from node.base.sandbox.data_watch import watch_opens
 from node.learning.data.loading import load_rows
 from node.learning.data.rows import Rows
 from node.learning.program.instance import restart_program
 from node.learning.spec.recipe import Recipe
-from node.programs.data_watch import watch_opens
 
 _opened: set[Path] = set()
 """The data that a program has opened. It may have cached that, and need not open it again."""

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 
 from node.base.messages import Message, has_code
-from node.ml.ports import LearnerError
+from node.base.ml.ports import LearnerError
 
 NO_SHARED_CATEGORY = "no-shared-category"
 """The code of the reason for a categorical column."""

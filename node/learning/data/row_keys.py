@@ -11,9 +11,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Floats
 from node.learning.data.rows import Rows
-from node.ml.ports import LearnerError
 from node.tables import TableError, as_text, column_names, file_source, open_rows, parse_read_as, plain, with_types
 
 HASHED_CELLS: Final = 1 << 17

@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 
 from node import tables
+from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Codes, Mask, RowNumbers
 from node.learning.data.holdout import held_out_mask
 from node.learning.data.parsing import Matching, is_example, parse_rows, select_rows
@@ -31,7 +32,6 @@ from node.learning.data.table import (
 from node.learning.data.undeclared import Undeclared
 from node.learning.spec.columns import Column, Date, Numeric
 from node.learning.spec.recipe import Recipe
-from node.ml.ports import LearnerError
 
 LOADED_CELLS_MAX: Final = 1 << 22
 """Smaller tables are loaded whole."""

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 
 from node import tables
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.read_hints import CELLWISE
 from node.learning.data.arrays import Floats, Mask, RowNumbers
 from node.learning.data.cellwise import in_standard_form
@@ -25,7 +26,6 @@ from node.learning.data.timeline import Timeline, parse_timeline
 from node.learning.spec.columns import Categorical, Date, Numeric, Survival
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.spans import kind_of
-from node.ml.ports import LearnerError
 from node.tables import (
     Batch,
     TableError,

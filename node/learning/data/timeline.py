@@ -10,10 +10,10 @@ import numpy as np
 import pyarrow as pa
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.time_zones import NO_ZONE
 from node.learning.data.arrays import Floats, Indices, Mask, RowNumbers
 from node.learning.spec.fields import VALUE_MAX
-from node.ml.ports import LearnerError
 from node.tables import TableError, as_text, plain, to_canonical_type, typed
 from node.tables.layout import is_na
 from node.tables.normalization import normalize_text

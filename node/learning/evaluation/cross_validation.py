@@ -6,6 +6,8 @@ from pathlib import Path
 
 import numpy as np
 
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 from node.learning.backends import backend_for
 from node.learning.backends.interface import LocalJob, Split
 from node.learning.data.examples import read_rows
@@ -13,8 +15,6 @@ from node.learning.data.holdout import Splitter, with_validation
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import SECRET_SEEDS_VARIABLE
 from node.learning.spec.split_rule import FOLLOWS_SPLIT, ByRow
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 
 
 def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:

@@ -12,6 +12,8 @@ import numpy as np
 from pydantic import TypeAdapter
 
 from node.base.messages import Message
+from node.base.ml.metrics import Evaluation
+from node.base.ml.precision import TensorPrecision
 from node.learning.backends import backend_for
 from node.learning.backends.interface import Boosted, LocalJob
 from node.learning.data.code_scan import naming_all_codes
@@ -28,8 +30,6 @@ from node.learning.spec.privacy import hints_for_job
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Blob, read_blob
 from node.learning.spec.trained_statistics import TrainedStatistics
-from node.ml.metrics import Evaluation
-from node.ml.precision import TensorPrecision
 
 
 @dataclass(frozen=True, slots=True)

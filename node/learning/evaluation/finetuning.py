@@ -11,6 +11,7 @@ from typing import Final
 import numpy as np
 
 from node.base.buffers.views import Buffer
+from node.base.ml.ports import LearnerError
 from node.learning.backends import backend_for
 from node.learning.backends.interface import Model, Tuner
 from node.learning.backends.scaling import initial_model
@@ -29,7 +30,6 @@ from node.learning.evaluation.scoring import compare, read_approved, score
 from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe
-from node.ml.ports import LearnerError
 
 ROUNDS_MIN: Final = 20
 _PAIRS: Final[tuple[tuple[ModelName, ModelName], ...]] = (

@@ -14,7 +14,7 @@ import numpy as np
 
 from node.base.atomic_files import atomic_write
 from node.base.documents import read_json
-from node.ml.ports import LearnerError
+from node.base.ml.ports import LearnerError
 
 ARRAY_SUFFIXES: Final = (".npy", ".npz")
 VECTOR_COLUMNS_MAX: Final = 4096

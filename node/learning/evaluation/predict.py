@@ -10,6 +10,8 @@ import numpy as np
 import pyarrow
 
 from node.base.buffers.views import Buffer
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 from node.learning.backends import backend_for
 from node.learning.data.codes import check_inputs
 from node.learning.data.examples import read_all_rows, read_rows
@@ -24,8 +26,6 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.trees import Trees
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as, with_output_types
 
 

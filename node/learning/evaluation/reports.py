@@ -10,8 +10,8 @@ from typing import Annotated, Final, Literal
 
 from pydantic import ConfigDict, Field, StringConstraints, TypeAdapter, with_config
 
-from node.ml.metrics import BUILT_IN_METRICS, METRICS_MAX
-from node.ml.selection import METRIC_NAME
+from node.base.ml.metrics import BUILT_IN_METRICS, METRICS_MAX
+from node.base.ml.selection import METRIC_NAME
 
 ROC_POINTS_MAX: Final = 201
 NOTES_MAX: Final = 2048

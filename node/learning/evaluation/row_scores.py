@@ -7,6 +7,7 @@ import numpy as np
 
 from node.base.buffers.views import Buffer
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError, RowScores
 from node.learning.backends import backend_for
 from node.learning.data.codes import check_inputs, suspected_codes
 from node.learning.data.examples import read_rows
@@ -17,7 +18,6 @@ from node.learning.spec.columns import Numeric
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.target import target_of
-from node.ml.ports import LearnerError, RowScores
 
 
 def row_scores(file: Buffer, data: Path, split: JobSplit | None = None, *, read_as: Sequence[str] = ()) -> RowScores:

@@ -15,6 +15,8 @@ from typing import Final
 import numpy as np
 
 from node.base.buffers.views import Buffer
+from node.base.ml.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
+from node.base.ml.ports import LearnerError
 from node.learning.backends import backend_for
 from node.learning.data.arrays import Floats, Indices, Mask
 from node.learning.data.codes import check_inputs, code_warnings
@@ -36,8 +38,6 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.split_rule import ByGroup, split_rule
-from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
-from node.ml.ports import LearnerError
 
 BLOCKS: Final = 20
 _PER_CLASS_METRICS: Final = ("auc", "f1", C_INDEX)

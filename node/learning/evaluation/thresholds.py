@@ -4,8 +4,8 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.recipe import Recipe
-from node.ml.ports import LearnerError
 
 
 @dataclass(frozen=True, slots=True)

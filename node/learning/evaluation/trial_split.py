@@ -8,6 +8,8 @@ from typing import Final
 import numpy as np
 
 from node.base.messages import Message
+from node.base.ml.metrics import C_INDEX, Evaluation
+from node.base.ml.ports import LearnerError
 from node.learning.backends import backend_for
 from node.learning.backends.interface import LocalJob, Split
 from node.learning.data.arrays import Indices
@@ -18,8 +20,6 @@ from node.learning.data.table import label_columns, read_table
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import Latest
 from node.learning.spec.split_rule import ByGroup, ByRow, split_rule
-from node.ml.metrics import C_INDEX, Evaluation
-from node.ml.ports import LearnerError
 
 _GAPS_MAX: Final = (("r_squared", "R²", 0.1), (C_INDEX, "C-index", 0.05), ("auc", "AUC", 0.05))
 """Each metric, its title, and a tenth of its range between guessing and a perfect model."""

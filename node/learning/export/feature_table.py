@@ -18,6 +18,7 @@ import pyarrow.parquet as pq
 
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.buffers.views import Buffer
+from node.base.ml.ports import LearnerError
 from node.learning.data.anchors import anchors_of, offsets_of
 from node.learning.data.codes import check_inputs
 from node.learning.data.rows import MISSING, Rows, flags_of, untransformed
@@ -28,7 +29,6 @@ from node.learning.spec.modelfile import open_forest
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.trees.matrix import matrix_of, notes_on_rare
-from node.ml.ports import LearnerError
 
 BASE_MARGIN: Final = "base_margin"
 """The extra column of a relative forecast, and the argument in which XGBoost takes it."""

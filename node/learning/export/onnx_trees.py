@@ -11,13 +11,13 @@ import numpy as np
 from numpy.typing import NDArray
 from onnx import TensorProto, helper
 
+from node.base.ml.ports import LearnerError
 from node.learning.export.onnx_columns import booleans, category_codes, date_parts, numbers
 from node.learning.export.onnx_graph import Graph
 from node.learning.spec.columns import Boolean, Categorical, Date, Numeric
 from node.learning.spec.forest import LEAF, Forest
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.trees.prediction import depth_of
-from node.ml.ports import LearnerError
 
 GROUP_TREES: Final = 16
 """The trees that are evaluated together. A run's memory grows with this times the number of rows."""

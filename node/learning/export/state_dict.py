@@ -5,13 +5,13 @@ import io
 import torch
 
 from node.base.buffers.views import Buffer
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.framing import BODY_BYTES_MAX
 from node.learning.program.loader import wrap_program_errors
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.training.model import load
 from node.learning.training.state_file import decode_state, encode_state
-from node.ml.ports import LearnerError
-from node.programs.framing import BODY_BYTES_MAX
 
 
 def write_state_dict(file: Buffer) -> bytes:

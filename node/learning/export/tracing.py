@@ -9,13 +9,13 @@ from torch import nn
 
 from node.base.buffers.views import Buffer
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.learning.data.batches import inputs_in_order
 from node.learning.data.examples import read_rows
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.training.forward import scores_of
 from node.learning.training.model import load
-from node.ml.ports import LearnerError
 
 REASON_CHARACTERS_MAX = 300
 _UNSUPPORTED = (

@@ -11,7 +11,7 @@ from functools import reduce
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from node.ml.ports import LearnerError
+from node.base.ml.ports import LearnerError
 
 REQUIREMENT: Final = "flwr>=1.42,<1.43"
 """One minor version, because `runtime` uses private names. The `flower` extra has the same bounds."""

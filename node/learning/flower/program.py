@@ -16,6 +16,8 @@ import torch
 from blake3 import blake3
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.dataset_cache import temporary_dataset_cache
 from node.learning.adapter.results import (
     NETWORK_EVENTS,
     OFFLINE_ENVIRONMENT,
@@ -41,8 +43,6 @@ from node.learning.flower.arrays import ArrayModule
 from node.learning.program.errors import NoPredictionsError, ProgramError
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
-from node.ml.ports import LearnerError
-from node.programs.dataset_cache import temporary_dataset_cache
 
 
 @dataclass(slots=True)

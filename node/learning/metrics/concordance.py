@@ -2,8 +2,8 @@
 
 import numpy as np
 
+from node.base.ml.metrics import C_INDEX, Evaluation
 from node.learning.data.survival import Floats, Mask, times_and_events
-from node.ml.metrics import C_INDEX, Evaluation
 
 
 def evaluate_survival(labels: Floats, risks: Floats) -> Evaluation:

@@ -5,8 +5,8 @@ from typing import Any
 
 import numpy as np
 
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 
 Floats = np.ndarray[Any, np.dtype[np.float64]]
 Mask = np.ndarray[Any, np.dtype[np.bool_]]

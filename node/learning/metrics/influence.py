@@ -10,6 +10,8 @@ from typing import Any
 
 import numpy as np
 
+from node.base.ml.metrics import C_INDEX
+from node.base.ml.selection import LOSS
 from node.learning.data.arrays import Floats, Mask
 from node.learning.data.rows import untransformed
 from node.learning.data.survival import times_and_events
@@ -18,8 +20,6 @@ from node.learning.metrics.formulas import BINS, PROBABILITY_MIN, probability_bi
 from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.recipe import Recipe
-from node.ml.metrics import C_INDEX
-from node.ml.selection import LOSS
 
 Groups = np.ndarray[Any, np.dtype[np.intp]]
 """The index of each row's group."""

@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass, replace
 
+from node.base.ml.metrics import Evaluation
+from node.base.ml.selection import LOSS
 from node.learning.data.arrays import Floats
 from node.learning.data.rows import untransformed
 from node.learning.metrics.concordance import evaluate_survival
@@ -14,8 +16,6 @@ from node.learning.metrics.formulas import (
 )
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.recipe import Recipe
-from node.ml.metrics import Evaluation
-from node.ml.selection import LOSS
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,8 @@ import torch
 from torch import nn
 
 from node.base.gpus import VISIBLE_VARIABLE, has_nvidia_gpu, missing_device_files
+from node.base.ml.ports import DeviceError
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
-from node.ml.ports import DeviceError
 
 SMALL_VALUES_MAX = 100_000
 """Models with up to this many parameters train fastest on one CPU thread, because synchronization would dominate."""

@@ -1,6 +1,6 @@
 """The errors of programs."""
 
-from node.ml.ports import LearnerError
+from node.base.ml.ports import LearnerError
 
 
 class ProgramError(LearnerError):

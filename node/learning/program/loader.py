@@ -1,6 +1,6 @@
 """Loads a program, calls its functions and validates their results.
 
-This executes untrusted code. A process that runs another member's program must be sandboxed by `node.programs.sandbox`.
+This executes untrusted code. A process that runs another member's program must be sandboxed by `node.base.sandbox.sandbox`.
 """
 
 import hashlib
@@ -17,6 +17,9 @@ from torch import nn
 from torch.nn.modules.instancenorm import _InstanceNorm
 from torch.nn.parameter import is_lazy
 
+from node.base.ml.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.source import TOP_LEVEL, run_source, why_it_failed
 from node.learning.program.catalog import source_to_run
 from node.learning.program.errors import ProgramError
 from node.learning.program.helpers import is_helper
@@ -26,9 +29,6 @@ from node.learning.spec.preprocessing import Preprocessing, width_of
 from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.recipe import FILES_VARIABLE, Recipe
 from node.learning.spec.sums import SUMS_SETTING
-from node.ml.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
-from node.ml.ports import LearnerError
-from node.programs.source import TOP_LEVEL, run_source, why_it_failed
 
 _VARIANCE: Final = "running_var"
 _VARIANCE_MIN: Final = 1e-30
@@ -158,7 +158,7 @@ def plain_buffers(preprocessing: Preprocessing) -> set[str]:
 
 
 def shared_tensors(module: nn.Module, plain: Collection[str] = ()) -> Mapping[str, torch.Tensor]:
-    """Return the averaged tensors as stored in a model file, with buffers encoded per `node.ml.normalization`.
+    """Return the averaged tensors as stored in a model file, with buffers encoded per `node.base.ml.normalization`.
 
     A variance that is listed in `plain` is encoded, and therefore averaged, like any other buffer.
     """

@@ -15,10 +15,10 @@ import numpy as np
 import torch
 from torch.utils.data import DataLoader, get_worker_info
 
+from node.base.ml.ports import LearnerError
 from node.learning.program.catalog import is_builtin
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
-from node.ml.ports import LearnerError
 
 _SECRET_BYTES: Final = 32
 _TORCH_STATE: Final = slice(3, 3 + 624)

@@ -14,8 +14,8 @@ import torch
 from blake3 import blake3
 from torch import nn
 
+from node.base.sandbox.source import program_modules
 from node.learning.program.loader import averaged_tensors, bytes_of
-from node.programs.source import program_modules
 
 COPIED_BYTES_MAX: Final = 16 << 20
 """Tensors are copied up to this total. The others, and all parameters, are only hashed."""

@@ -5,11 +5,11 @@ import sys
 from collections.abc import Mapping
 from typing import Any, Literal
 
+from node.base.ml.selection import LOSS, Selection, evident_selection
 from node.learning.adapter.results import numbers_in
 from node.learning.script.environment import ScriptError
 from node.learning.script.tensors import ModelTensors
 from node.learning.training.scores import Score, quotients
-from node.ml.selection import LOSS, Selection, evident_selection
 
 EndWith = Literal["last", "best"]
 

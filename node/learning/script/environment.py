@@ -3,8 +3,8 @@
 import os
 from typing import Any, Final, TypeVar, overload
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE
-from node.ml.ports import LearnerError
 
 DATA_VARIABLE: Final = "LEPTON_SCRIPT_DATA"
 """The approved data's path. It is set only for a script that Lepton runs."""

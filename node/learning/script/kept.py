@@ -15,8 +15,8 @@ import torch
 from torch import nn
 
 from node.base.messages import Message
+from node.base.ml.ports import KEPT_BYTES_MAX
 from node.learning.script.environment import ScriptError
-from node.ml.ports import KEPT_BYTES_MAX
 
 ACCOUNTANT_RESET: Final = Message.warning(
     "accountant-reset",

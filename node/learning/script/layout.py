@@ -6,8 +6,8 @@ from typing import Final
 
 from pydantic import TypeAdapter
 
+from node.base.sandbox.bundle import BundleError, files_in
 from node.learning.script.environment import ScriptError
-from node.programs.bundle import BundleError, files_in
 
 SCRIPT_FOLDER: Final = "training-script"
 """The script's place in the program's folder. It is no module name, so the worker never imports it."""

@@ -15,11 +15,11 @@ from typing import IO, Any, BinaryIO, Final, NoReturn, Protocol, cast
 import psutil
 
 from node.base.buffers.views import Gathered
+from node.base.ml.ports import Crash
+from node.base.sandbox.framing import FrameError, read_request, write_frame
 from node.learning.adapter.results import OFFLINE_ENVIRONMENT
 from node.learning.script.environment import DATA_VARIABLE, ScriptError
 from node.learning.script.layout import DATA_PLACEHOLDER, Layout
-from node.ml.ports import Crash
-from node.programs.framing import FrameError, read_request, write_frame
 
 PYTHON_VARIABLE: Final = "LEPTON_SCRIPT_PYTHON"
 """The interpreter for a script that is drafted in another environment."""

@@ -9,6 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from node.base.sandbox.crashes import crash_in
+from node.base.sandbox.dataset_cache import temporary_dataset_cache
+from node.base.sandbox.serving import connect, exceeded_limit_mib
 from node.learning.adapter.results import NETWORK_EVENTS, describe_failure, from_own_code, is_offline_error
 from node.learning.program.errors import ProgramError
 from node.learning.program.seeding import seed_everything
@@ -18,9 +21,6 @@ from node.learning.script.plan import prepare_process
 from node.learning.script.process_group import meet_without_port
 from node.learning.script.session import Channel, channels, read_files
 from node.learning.script.torchrun import is_missing_variable
-from node.programs.crashes import crash_in
-from node.programs.dataset_cache import temporary_dataset_cache
-from node.programs.serving import connect, exceeded_limit_mib
 
 READ_FILES_MAX: Final = 100_000
 

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from node.base.messages import Message
+from node.base.ml.selection import LOSS
 from node.learning.adapter.results import with_loss
 from node.learning.program.loader import format_names
 from node.learning.script.environment import ScriptError
 from node.learning.script.process import ScriptProcess, metrics_in
 from node.learning.script.ranks import ScriptRanks
-from node.ml.selection import LOSS
 
 REPETITIONS: Final = 4
 """How often a score that differs is computed, to see whether `evaluate` is random."""

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from blake3 import blake3
 
+from node.base.sandbox.serving import Answer, Request
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.batchnorm import measured_progress
 from node.learning.script.environment import ScriptError, total_rounds
@@ -24,7 +25,6 @@ from node.learning.script.torchrun import is_first_rank
 from node.learning.script.unsaved import unsaved_state
 from node.learning.script.validator import Measurement, Validator
 from node.learning.training.scores import quotients
-from node.programs.serving import Answer, Request
 
 LATEST_MODEL: Final = "the latest model"
 _ENDINGS: Final = {

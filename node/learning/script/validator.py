@@ -11,13 +11,13 @@ from typing import Any
 
 from torch import nn
 
+from node.base.ml.metrics import METRICS_MAX, format_metric
+from node.base.ml.selection import METRIC_NAME
 from node.learning.script.environment import ScriptError, in_job
 from node.learning.script.isolation import evaluation_mode
 from node.learning.script.torchrun import is_first_rank
 from node.learning.training.forward_hooks import OutputWatcher
 from node.learning.training.scores import Score, quotients, score_of
-from node.ml.metrics import METRICS_MAX, format_metric
-from node.ml.selection import METRIC_NAME
 
 Evaluate = Callable[[], Mapping[str, Any]]
 

@@ -4,8 +4,8 @@ from typing import Final
 
 from packaging.specifiers import SpecifierSet
 
+from node.base.sandbox.requirements import install_command
 from node.learning.script.environment import ScriptError
-from node.programs.requirements import install_command
 
 SUPPORTED: Final = {"lightning": ">=2.2,<3", "pytorch-lightning": ">=2.2,<3", "transformers": ">=4.52,<6"}
 """By distribution. Earlier versions lack the callbacks' hooks, miscount accumulated steps or cannot resume."""

@@ -6,12 +6,12 @@ columns a worker reads and which code it runs.
 
 from functools import lru_cache
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import prepare, read_preprocessing
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import combine
-from node.ml.ports import LearnerError
 
 
 @lru_cache(maxsize=4)

@@ -4,9 +4,9 @@ from typing import Annotated, Final, Self
 
 from pydantic import Field, StringConstraints, model_validator
 
+from node.base.ml.pooling import COUNT_LIMBS, POOLED_METRICS_MAX, SCORE_LIMBS, Pooling
+from node.base.ml.selection import METRIC_NAME
 from node.learning.spec.fields import Sha256, StrictModel
-from node.ml.pooling import COUNT_LIMBS, POOLED_METRICS_MAX, SCORE_LIMBS, Pooling
-from node.ml.selection import METRIC_NAME
 
 EVALUATION_SINCE: Final = 5
 """The first protocol version in which every member's daemon knows evaluations."""

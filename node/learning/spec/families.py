@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any, Final
 
-from node.ml.ports import LearnerError
+from node.base.ml.ports import LearnerError
 
 FEDAVG: Final = "fedavg"
 """The algorithm of a recipe that names none."""

@@ -15,6 +15,7 @@ from pydantic import Field, ValidationError
 
 from node.base.buffers.views import Buffer
 from node.base.errors import describe_errors
+from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import CATEGORIES_MAX, CLASSES_MIN, PART_SIZES, Categorical, Date, DatePart, Numeric
 from node.learning.spec.families import ESTIMATORS_MAX
 from node.learning.spec.fields import StrictModel, Text
@@ -23,7 +24,6 @@ from node.learning.spec.open_categories import ADDED_PER_JOB_MAX
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX, Preprocessing
 from node.learning.spec.recipe import COLUMNS_MAX, Recipe, canonical_json
 from node.learning.spec.trees import DEPTH_MAX
-from node.ml.ports import LearnerError
 
 FOREST_BYTES_MAX: Final = 256 << 20
 TREES_MAX: Final = 2**18

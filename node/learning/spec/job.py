@@ -14,6 +14,9 @@ from pydantic import ValidationError
 
 from node.base.documents import read_json
 from node.base.errors import describe_errors
+from node.base.ml.ports import LearnerError
+from node.base.ml.selection import Selection, selection_of
+from node.base.sandbox.bundle import SOURCE_BYTES_MAX
 from node.base.text import unsafe_character
 from node.learning.spec.evaluation import EvaluationSettings
 from node.learning.spec.families import FAMILIES, FEDAVG, INITIAL_ARRAYS, TABULAR, Family, family_of_kind
@@ -24,9 +27,6 @@ from node.learning.spec.settings import UNUSED_TRAINING, Privacy, Start, Trainin
 from node.learning.spec.split_rule import explicit_held_out
 from node.learning.spec.sums import Sum
 from node.learning.spec.trees import Trees
-from node.ml.ports import LearnerError
-from node.ml.selection import Selection, selection_of
-from node.programs.bundle import SOURCE_BYTES_MAX
 
 SPECS_CACHED_MAX: Final = 32
 _WITH_SOURCE_BYTES_MAX: Final = 4 * SOURCE_BYTES_MAX

@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from node.base.buffers.views import Buffer, blocks_of
 from node.base.documents import read_object
 from node.base.extras import optional_imports
+from node.base.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.learning.spec.families import Family
 from node.learning.spec.fields import DIMENSIONS_MAX, Shapes
@@ -30,8 +32,6 @@ from node.learning.spec.preprocessing import (
     write_preprocessing,
 )
 from node.learning.spec.settings import PARAMETERS_MAX, PLAIN_PYTORCH_VERSION, Start, StartVersion
-from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
-from node.ml.ports import LearnerError
 
 if TYPE_CHECKING:
     from node.base.buffers.storage import Readable

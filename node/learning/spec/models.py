@@ -11,12 +11,12 @@ from pydantic import (
     model_validator,
 )
 
+from node.base.sandbox.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
+from node.base.sandbox.extra_files import CODE_SUFFIXES
 from node.learning.spec.families import Family, family_of_kind
 from node.learning.spec.fields import Number, Sha256, Shapes, StrictModel, Text
 from node.learning.spec.sums import SUMS_MAX, Sum, why_not_sums
 from node.learning.spec.trees import Trees
-from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
-from node.programs.extra_files import CODE_SUFFIXES
 
 SOURCE_CHARACTERS_MAX: Final = 24 * 1024
 """Limit on a source that is stored on the ledger, which accepts recipes of up to 32 KiB."""
@@ -80,7 +80,7 @@ class Program(StrictModel):
     added = ("source", "sha256", "shared", "sums")
     kind: Literal["program"]
     source: str = Field(default="", max_length=SOURCE_BYTES_MAX)
-    """One file, or a folder packed by `node.programs.bundle`."""
+    """One file, or a folder packed by `node.base.sandbox.bundle`."""
     sha256: Sha256 | None = None
     """Set for a folder or a large file. The ledger's recipe then omits `source`; workers and model files have it."""
     config: dict[Text, Setting | tuple[Setting, ...]] = Field(default={}, max_length=64)

@@ -9,12 +9,12 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import Categorical
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.trees import SHARED_PLACES_VERSION, Trees
-from node.ml.ports import LearnerError
 
 TIER: Final = 64
 """A member lists its categories in tiers of this size, from common to rare. Each is sorted, to hide the frequencies."""

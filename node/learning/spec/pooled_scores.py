@@ -18,11 +18,11 @@ from typing import Annotated, Final, Self
 from pydantic import Field, StringConstraints, ValidationError
 
 from node.base.limits import PARTICIPANTS_MAX
+from node.base.ml.pooling import POOLED_METRICS_MAX
+from node.base.ml.ports import LearnerError
+from node.base.ml.selection import METRIC_NAME, Selection
 from node.learning.spec.fields import Number, StrictModel, Text
 from node.learning.spec.recipe import canonical_json
-from node.ml.pooling import POOLED_METRICS_MAX
-from node.ml.ports import LearnerError
-from node.ml.selection import METRIC_NAME, Selection
 
 SCORES_BYTES_MAX: Final = 2 << 20
 SCORES_KEPT: Final = 200

@@ -13,6 +13,8 @@ from typing import Annotated, Final, Literal, Self
 from pydantic import Field, ValidationError, model_validator
 
 from node.base.errors import describe_errors
+from node.base.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
+from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import PART_SIZES, Categorical, Column, Date, Numeric
 from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, Sha256, Shapes, StrictModel
 from node.learning.spec.models import Program
@@ -21,8 +23,6 @@ from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.settings import BATCHNORM_PROGRESS_VERSION, LEARNING_RATE_MAX, PARAMETERS_MAX
 from node.learning.spec.statistics import Scaling, categories_of
 from node.learning.spec.sums import Totals
-from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
-from node.ml.ports import LearnerError
 
 PREPROCESSING_BYTES_MAX: Final = 4 * 1024 * 1024
 POOLED_CHANNELS_MAX: Final = 2**20

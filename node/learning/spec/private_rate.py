@@ -4,8 +4,8 @@ import math
 from collections.abc import Sequence
 from typing import Final
 
+from node.base.ml.accounting import MILLIONTHS
 from node.learning.spec.preprocessing import Preprocessing
-from node.ml.accounting import MILLIONTHS
 
 SIGNAL_AT_BASE_RATE: Final = 2
 """The signal-to-noise ratio per parameter up to which a job keeps its `learning_rate`. It is empirical."""

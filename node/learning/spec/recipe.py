@@ -17,6 +17,8 @@ from pydantic_core import PydanticKnownError
 
 from node.base.limits import GROUP_IDS
 from node.base.messages import Message
+from node.base.ml.metrics import BUILT_IN_METRICS, C_INDEX
+from node.base.ml.selection import LOSS
 from node.learning.spec.columns import CLASSES_MIN, Boolean, Categorical, Column, Label, Numeric, Survival
 from node.learning.spec.evaluation import EvaluationSettings
 from node.learning.spec.families import INITIAL_ARRAYS as INITIAL_ARRAYS
@@ -38,8 +40,6 @@ from node.learning.spec.settings import (
 from node.learning.spec.spans import Span
 from node.learning.spec.sums import Sum
 from node.learning.spec.trees import Trees, check_constraints
-from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
-from node.ml.selection import LOSS
 
 RECIPE_BYTES_MAX: Final = 48 * 1024
 """Limit on a recipe, not counting a source that is kept off the ledger."""

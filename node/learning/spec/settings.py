@@ -8,9 +8,9 @@ from pydantic import (
     model_validator,
 )
 
+from node.base.ml.accounting import DEFAULT_DELTA, cost_of
+from node.base.ml.selection import METRIC_NAME
 from node.learning.spec.fields import Number, Sha256, StrictModel, Text
-from node.ml.accounting import DEFAULT_DELTA, cost_of
-from node.ml.selection import METRIC_NAME
 
 PARAMETERS_MAX: Final = 2**32
 """Limit on a model's float32 values (16 GiB). Earlier protocol versions have lower ones: see `size`."""

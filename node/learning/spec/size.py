@@ -2,10 +2,10 @@
 
 from typing import Final
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.settings import PARAMETERS_MAX
 from node.ledger.contracts.training.types import HUGE_MODELS_SINCE, LARGE_MODELS_SINCE
 from node.ledger.protocol import LATEST
-from node.ml.ports import LearnerError
 
 EARLIER_LIMITS: Final = ((HUGE_MODELS_SINCE, 2**28), (LARGE_MODELS_SINCE, 2**26))
 """Each version that raised the limit, newest first, and the limit of the releases that may be members until then."""

@@ -16,13 +16,13 @@ from pydantic import Field, ValidationError
 
 from node.base.errors import describe_errors
 from node.base.extras import optional_imports
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.spec.columns import Boolean, Categorical, Date, Numeric, Survival
 from node.learning.spec.fields import VALUE_MAX, StrictModel
 from node.learning.spec.open_categories import check_additions, union
 from node.learning.spec.privacy import public_scale
 from node.learning.spec.recipe import Recipe, canonical_json
-from node.ml.ports import LearnerError
 
 with optional_imports("numpy"):
     import numpy as np

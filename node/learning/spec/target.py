@@ -4,9 +4,9 @@ from dataclasses import dataclass
 from typing import Literal
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.recipe import Recipe
-from node.ml.ports import LearnerError
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,13 +11,13 @@ from pydantic import ValidationError
 from node.base.buffers.views import Buffer
 from node.base.errors import describe_errors
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.learning.spec.modelfile import is_model, open_model, open_start, require_start
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import Scaling
 from node.learning.training.initialization import initial_parameters
-from node.ml.ports import LearnerError
 
 
 @overload

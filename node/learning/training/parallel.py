@@ -20,6 +20,7 @@ from torch import distributed, nn
 from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.parallel import DistributedDataParallel
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Indices
 from node.learning.data.batches import Batch, Batches
 from node.learning.program.loader import averaged_tensors, program_function
@@ -28,7 +29,6 @@ from node.learning.spec.columns import Survival
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import loss_function
-from node.ml.ports import LearnerError
 
 TIMEOUT_S: Final = 120.0
 """How long a rank waits for the others. Then gloo raises an error, and NCCL's watchdog ends the process."""

@@ -11,6 +11,10 @@ from typing import Final
 import torch
 from torch import nn
 
+from node.base.ml.accounting import noise_multiplier
+from node.base.ml.noise import standard_normal
+from node.base.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
+from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.batches import Batches
 from node.learning.data.holdout import HOLDOUT_DIVISOR
@@ -20,10 +24,6 @@ from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
 from node.learning.training.private_gradients import ExampleGradients, FailedRows, PrivateBatches
 from node.learning.training.private_persons import PersonGroups
-from node.ml.accounting import noise_multiplier
-from node.ml.noise import standard_normal
-from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
-from node.ml.ports import LearnerError
 
 CHUNK_VALUES_MAX: Final = 2**21
 """Limit on the per-example gradient values in memory at once, unless a single example has more."""

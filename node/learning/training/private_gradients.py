@@ -15,11 +15,11 @@ import torch
 from torch import nn
 from torch.utils._pytree import tree_flatten, tree_unflatten
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.batches import Batch
 from node.learning.program.loader import program_function, wrap_program_errors
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
-from node.ml.ports import LearnerError
 
 _COPIES: Final = (1, 2)
 """How many copies of an example form its batch. Two have the same mean loss, and survive a model's `squeeze()`."""

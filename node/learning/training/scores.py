@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from numbers import Real
 from typing import Any
 
-from node.ml.metrics import Ratio
-from node.ml.ports import LearnerError
+from node.base.ml.metrics import Ratio
+from node.base.ml.ports import LearnerError
 
 Score = float | Ratio
 """NaN or a denominator of 0 means that the metric is undefined on this member's examples."""

@@ -6,6 +6,7 @@ proposer runs that initialization, and it distributes the result as a start file
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.learning.program.instance import build_reproducibly
 from node.learning.program.loader import format_names, frozen_digests, instance_variances, shared_tensors
 from node.learning.program.start_recipe import with_start
@@ -15,7 +16,6 @@ from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.spec.size import require_size
 from node.learning.training.model import check_private_program
-from node.ml.ports import LearnerError
 
 
 def build_start_file(recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSION) -> bytes:

@@ -13,6 +13,9 @@ import torch
 from torch import nn
 
 from node.base.buffers.views import Buffer
+from node.base.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX, Evaluation
+from node.base.ml.selection import LOSS, METRIC_NAME
+from node.base.sandbox.source import why_it_failed
 from node.learning.data.anchors import starts_of
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
@@ -31,9 +34,6 @@ from node.learning.training.forward_hooks import OutputWatcher
 from node.learning.training.losses import class_indices, loss_function
 from node.learning.training.model import chunk_rows, load_for_evaluation, predictions_from
 from node.learning.training.scores import NoScores, Score, quotients, score_of
-from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX, Evaluation
-from node.ml.selection import LOSS, METRIC_NAME
-from node.programs.source import why_it_failed
 
 ELEMENTS_MAX: Final = 2**20
 """The built-in metrics of masks and other tensor targets use a random sample of about this many elements."""

@@ -10,6 +10,7 @@ from typing import Final, Literal
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.forest import Feature, Forest, Tree
 from node.learning.spec.forest_codec import FOREST_BYTES_MAX, SET_MEMBERS_MAX, TREES_MAX, decode_trees, encode_tree
 from node.learning.spec.preprocessing import Preprocessing
@@ -41,7 +42,6 @@ from node.learning.trees.splits import (
 )
 from node.learning.trees.state import LABELS_SUM, WEIGHTS_SUM, State, decode_state, encode_state
 from node.learning.trees.words import INTEGER_WORDS, REAL_WORDS, Integers, Total, require_possible
-from node.ml.ports import LearnerError
 
 GAIN_MIN: Final = 1e-6
 """XGBoost's least gain of a split. A mean squared error or mean weight below 1 scales it, so that tiny ones work."""

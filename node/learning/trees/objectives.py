@@ -7,12 +7,12 @@ from typing import Final
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.forest import Objective
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.trees import Trees
 from node.learning.trees.elementary import exp, log
 from node.learning.trees.words import Floats
-from node.ml.ports import LearnerError
 
 REGRESSION: Final = "reg:squarederror"
 BINARY: Final = "binary:logistic"

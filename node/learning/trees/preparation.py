@@ -9,6 +9,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec import statistics
 from node.learning.spec.forest import Feature
 from node.learning.trees import edges
@@ -16,7 +17,6 @@ from node.learning.trees.layout import CATEGORIES_MAX, Layout
 from node.learning.trees.objectives import base_of, class_weights_of
 from node.learning.trees.state import LABELS_SUM, WEIGHTS_SUM, State
 from node.learning.trees.words import Integers, Total, require_possible
-from node.ml.ports import LearnerError
 
 CATEGORY_ROWS_MIN: Final = 20
 """A category with fewer training rows counts as missing, and the model doesn't name it."""

@@ -11,11 +11,11 @@ from typing import Any, Final
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.forest import Feature
 from node.learning.spec.recipe import canonical_json
 from node.learning.trees.edges import BUCKET, Buckets, Float32s
 from node.learning.trees.splits import SPLIT, Splits
-from node.ml.ports import LearnerError
 
 WEIGHTS_SUM: Final = 0
 """Counts the training rows and categories, and adds up the sample weights."""

@@ -7,7 +7,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.ml.ports import LearnerError
+from node.base.ml.ports import LearnerError
 
 LIMB_BITS: Final = 21
 INTEGER_WORDS: Final = 2

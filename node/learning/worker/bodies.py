@@ -10,9 +10,9 @@ from typing import Any, Protocol
 from node.base.buffers.pages import POOLED_BYTES_MIN
 from node.base.buffers.storage import Readable, allocator_for, stays_on_disk
 from node.base.buffers.views import BLOCK_BYTES, Buffer
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.framing import BODY_BYTES_MAX, FrameError
 from node.learning.worker.messages import AnyRequest, ErrorReply, FinalReply, StartReply, TrainReply
-from node.ml.ports import LearnerError
-from node.programs.framing import BODY_BYTES_MAX, FrameError
 
 Body = list[Any]
 """A reply's parts as `bytes`, except that the model of a `TrainReply` is any `Readable`."""

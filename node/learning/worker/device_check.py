@@ -16,12 +16,12 @@ import numpy as np
 
 from node.base.gpus import has_nvidia_gpu
 from node.base.machine import usable_cores
+from node.base.ml.devices import DeviceReport, DeviceTest
+from node.base.ml.ports import LearnerError, PreparedModel, Trained
 from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import start_of
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import DevicesReply, DevicesRequest
-from node.ml.devices import DeviceReport, DeviceTest
-from node.ml.ports import LearnerError, PreparedModel, Trained
 
 DIFFERENCE_MAX: Final = 0.02
 """Relative to the update's norm. cuDNN computes in TF32 by default, which has about three decimal digits."""

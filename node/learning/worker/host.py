@@ -29,19 +29,19 @@ import node
 from node.base.buffers.storage import Readable
 from node.base.limits import QUOTA_MB
 from node.base.machine import memory_file, seal_memory_file
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.data_folder import DataFolderError
+from node.base.sandbox.environments import Environment
+from node.base.sandbox.extra_files import ExtraFiles
+from node.base.sandbox.framing import FrameError, read_request
+from node.base.sandbox.output_folder import OutputFolder
+from node.base.sandbox.serving import Answer, take_stdout
 from node.base.types import Digest, OrgId
 from node.learning.worker import messages
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import texts_of
 from node.learning.worker.outputs import OutputSettings
 from node.learning.worker.shared_files import fingerprint
-from node.ml.ports import LearnerError
-from node.programs.data_folder import DataFolderError
-from node.programs.environments import Environment
-from node.programs.extra_files import ExtraFiles
-from node.programs.framing import FrameError, read_request
-from node.programs.output_folder import OutputFolder
-from node.programs.serving import Answer, take_stdout
 
 STATUS_S: Final = 0.5
 DISCARD_NOTE: Final = (

@@ -12,18 +12,18 @@ from typing import Final
 
 from node.base.environment import child_environment
 from node.base.gpus import gpu_files
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.data_folder import DataFolderError, scan
+from node.base.sandbox.dataset_cache import cache_variables
+from node.base.sandbox.environments import Environment, UnusableEnvironment
+from node.base.sandbox.output import Output, printable
+from node.base.sandbox.output_folder import OutputFolder
+from node.base.sandbox.process import ChildProcess
+from node.base.sandbox.sandbox import FILES, SandboxCommand, SandboxError, confine, linked_path
 from node.learning.spec.families import TABULAR
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
 from node.learning.spec.variables import WORKERS_VARIABLE
 from node.learning.worker.outputs import OutputFolderFull, OutputSettings, WorkerOutputs, explain_full_scratch
-from node.ml.ports import LearnerError
-from node.programs.data_folder import DataFolderError, scan
-from node.programs.dataset_cache import cache_variables
-from node.programs.environments import Environment, UnusableEnvironment
-from node.programs.output import Output, printable
-from node.programs.output_folder import OutputFolder
-from node.programs.process import ChildProcess
-from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine, linked_path
 
 BACKEND_VARIABLE: Final = "LEPTON_BACKEND"
 """Names the backend that the worker imports when it starts."""

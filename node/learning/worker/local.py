@@ -8,6 +8,9 @@ from pathlib import Path
 from node.base.buffers.views import Buffer
 from node.base.extras import optional_imports
 from node.base.messages import Message
+from node.base.ml.ports import DeviceError, LearnerError
+from node.base.sandbox.framing import FRAME_BYTES_MAX, FrameError
+from node.base.sandbox.process import GONE, ChildProcess
 from node.learning.spec.job import JobSpec
 from node.learning.spec.variables import WORKERS_VARIABLE
 from node.learning.worker import messages
@@ -15,9 +18,6 @@ from node.learning.worker.bodies import Body, SpoolError, read_parts
 from node.learning.worker.launch import Launch, StartedWorker
 from node.learning.worker.messages import AnyRequest, FinalReply, StartRequest, StatisticsRequest
 from node.learning.worker.outputs import OutputFolderFull
-from node.ml.ports import DeviceError, LearnerError
-from node.programs.framing import FRAME_BYTES_MAX, FrameError
-from node.programs.process import GONE, ChildProcess
 
 with optional_imports("psutil"):
     import psutil

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.extra_files import digest_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import preprocessing_of
-from node.ml.ports import LearnerError
-from node.programs.extra_files import digest_of
 
 _ANY_ROUND: Final = 2**63
 _KEPT: Final = "kept-state"

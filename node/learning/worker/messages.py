@@ -13,6 +13,11 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstra
 
 from node.base.errors import describe_errors
 from node.base.messages import fitted
+from node.base.ml.metrics import METRICS_MAX, Evaluation
+from node.base.ml.ports import KEPT_BYTES_MAX, LOCAL_BYTES_MAX, Crash
+from node.base.ml.selection import METRIC_NAME
+from node.base.sandbox.framing import FRAME_BYTES_MAX, LAYOUTS, FrameError, read_header
+from node.base.sandbox.output import LINE_CHARACTERS_MAX, printable
 from node.base.text import unsafe_character
 from node.learning.evaluation.reports import NOTES_MAX, JobSplit, Search
 from node.learning.spec.fields import StrictModel
@@ -21,11 +26,6 @@ from node.learning.spec.recipe import COLUMNS_MAX
 from node.learning.spec.settings import PARAMETERS_MAX, StartVersion
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.spec.trees import WORDS_MAX
-from node.ml.metrics import METRICS_MAX, Evaluation
-from node.ml.ports import KEPT_BYTES_MAX, LOCAL_BYTES_MAX, Crash
-from node.ml.selection import METRIC_NAME
-from node.programs.framing import FRAME_BYTES_MAX, LAYOUTS, FrameError, read_header
-from node.programs.output import LINE_CHARACTERS_MAX, printable
 
 ROWS_MAX: Final = 2**53
 JSON_BYTES_MAX: Final = 1 << 28

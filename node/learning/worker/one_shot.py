@@ -12,6 +12,7 @@ from pydantic import ConfigDict, TypeAdapter, ValidationError
 from node.base.buffers.views import Buffer
 from node.base.documents import read_object
 from node.base.errors import describe_errors
+from node.base.ml.ports import LearnerError, RowScores
 from node.base.types import Digest
 from node.learning.evaluation import outputs
 from node.learning.evaluation.dry_run import TRIAL, Trial
@@ -40,7 +41,6 @@ from node.learning.worker.messages import (
     TryRequest,
     safe_line,
 )
-from node.ml.ports import LearnerError, RowScores
 
 _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(
     list[float] | list[dict[str, float]] | list[np.ndarray] | list[dict[str, np.ndarray]],

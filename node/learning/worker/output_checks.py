@@ -23,6 +23,8 @@ from typing import Final
 from node.base.buffers.storage import Readable
 from node.base.buffers.views import Buffer
 from node.base.messages import Message
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError, PreparedModel, Trained
 from node.base.types import OrgId
 from node.learning.spec.distribution import distribution_warnings
 from node.learning.spec.job import JobSpec
@@ -42,8 +44,6 @@ from node.learning.spec.statistics import (
 )
 from node.learning.training.initial_model import prepare_from
 from node.learning.worker.messages import EvaluationMessage, TrainReply, safe_line
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError, PreparedModel, Trained
 
 _EPOCH: Final = re.compile("epoch ([0-9]{1,4}) of [0-9]{1,4}")
 

@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Final
 
 from node.base.limits import QUOTA_MB
-from node.ml.ports import LearnerError
-from node.programs.memory import process_tree
-from node.programs.output import printable
-from node.programs.output_folder import OutputFolder
-from node.programs.process import ChildProcess
-from node.programs.quota import ENTRIES_MAX, Quota
-from node.programs.sandbox import SCRATCH_BYTES_MAX, is_scratch_full
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.memory import process_tree
+from node.base.sandbox.output import printable
+from node.base.sandbox.output_folder import OutputFolder
+from node.base.sandbox.process import ChildProcess
+from node.base.sandbox.quota import ENTRIES_MAX, Quota
+from node.base.sandbox.sandbox import SCRATCH_BYTES_MAX, is_scratch_full
 
 CHECK_S: Final = 0.25
 REST_FACTOR: Final = 20

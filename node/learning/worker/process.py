@@ -20,7 +20,13 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from node.base.collector import permanent_imports
 from node.base.messages import Message
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import DeviceError, LearnerError
 from node.base.read_hints import layout_warnings
+from node.base.sandbox.crashes import crash_in
+from node.base.sandbox.framing import Room
+from node.base.sandbox.serving import Answer, connect, exceeded_limit_mib, limit_disk, limit_memory
+from node.base.sandbox.source import program_folder
 from node.learning.backends import backend_for, backend_named
 from node.learning.backends.interface import Backend, Contribution, Source, Step
 from node.learning.backends.scoring_only import ScoringOnly
@@ -65,12 +71,6 @@ from node.learning.worker.messages import (
     TryRequest,
     parse_request,
 )
-from node.ml.metrics import Evaluation
-from node.ml.ports import DeviceError, LearnerError
-from node.programs.crashes import crash_in
-from node.programs.framing import Room
-from node.programs.serving import Answer, connect, exceeded_limit_mib, limit_disk, limit_memory
-from node.programs.source import program_folder
 
 if TYPE_CHECKING:
     from node.base.buffers.storage import Readable

@@ -21,6 +21,8 @@ from typing import BinaryIO, Final, TypeVar, cast
 import psutil
 import torch
 
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.framing import FrameError, read_request, write_frame
 from node.learning.program.devices import uses_cuda, why_no_ranks
 from node.learning.script import program as script
 from node.learning.spec.models import Program
@@ -28,8 +30,6 @@ from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.training.parallel import TIMEOUT_S, Rank, abandon, deadline, leave, why_one_process
 from node.learning.worker.messages import LoadRequest, Request, ranks_failure
-from node.ml.ports import LearnerError
-from node.programs.framing import FrameError, read_request, write_frame
 
 T = TypeVar("T")
 

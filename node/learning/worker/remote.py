@@ -15,18 +15,18 @@ import node
 from node.base.buffers.views import Buffer
 from node.base.clusters import STARTED_LINE, queue_note
 from node.base.limits import QUOTA_MB
+from node.base.ml.ports import LearnerError
 from node.base.parquet_folders import is_parquet_folder
+from node.base.sandbox.data_folder import DataFolderError, scan
+from node.base.sandbox.extra_files import digest_of
+from node.base.sandbox.framing import BODY_BYTES_MAX, FrameError, read_header
+from node.base.sandbox.output import printable
 from node.base.work import WorkError
 from node.learning.worker import messages
 from node.learning.worker.bodies import Body, BodySource, SpoolError, read_parts
 from node.learning.worker.launch import Launch
 from node.learning.worker.messages import AnyRequest, FinalReply
 from node.learning.worker.shared_files import fingerprint, is_shared
-from node.ml.ports import LearnerError
-from node.programs.data_folder import DataFolderError, scan
-from node.programs.extra_files import digest_of
-from node.programs.framing import BODY_BYTES_MAX, FrameError, read_header
-from node.programs.output import printable
 
 HOST_MODULE: Final = "node.learning.worker.host"
 PIECE_BYTES: Final = 4 << 20

@@ -5,7 +5,7 @@ import os
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
-from node.programs.data_folder import scan
+from node.base.sandbox.data_folder import scan
 
 
 def is_shared(paths: Iterable[Path], shared_folders: Collection[str]) -> bool:

@@ -9,6 +9,7 @@ from typing import Any
 
 from node.base.codec import decode
 from node.base.limits import GROUP_IDS
+from node.base.ml.accounting import DEFAULT_DELTA, epsilon_of
 from node.base.types import Digest, Header, OrgId, header_digest
 from node.ledger.audit.proof import Audit
 from node.ledger.audit.selection import LEFT_OUT, audited_payload, event_of, own_data, settlements
@@ -18,7 +19,6 @@ from node.ledger.contracts.training import JobEvent, ProposeJob
 from node.ledger.contracts.training.options import parse_options
 from node.ledger.inclusion import ProvenTransaction
 from node.ledger.protocol import LATEST
-from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 
 _STATISTICS = "statistics"
 _DECIDED = ("granted", "refused")

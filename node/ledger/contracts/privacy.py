@@ -1,6 +1,6 @@
 """Privacy budgets: an owner's limit on what all training jobs and queries together may reveal about a row or a person.
 
-Amounts are Gaussian DP costs, μ² in millionths, which add up exactly (`node.ml.accounting`). All versions and
+Amounts are Gaussian DP costs, μ² in millionths, which add up exactly (`node.base.ml.accounting`). All versions and
 grantees of a data set share its budget. The `training` contract calls `charge`, `refund` and `settle`. A budget
 cannot bind a member that has the rows, so `access` releases the key only to the budget's `key_recipients`.
 

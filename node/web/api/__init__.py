@@ -1,1 +1,1 @@
-"""The HTTP API. `node.operations` lists its methods, and docs/http-api.md describes the wire format."""
+"""The HTTP API. `node.app.operations` lists its methods, and docs/http-api.md describes the wire format."""

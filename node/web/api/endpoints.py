@@ -14,9 +14,9 @@ from starlette.routing import Route
 from node.api import InvalidArgument
 from node.api.http.documents import arguments_of
 from node.api.http.methods import BODY_BYTES_MAX, KEY_HEADER, PREFIX, is_read, path_of
+from node.app.operations.table import http_methods
 from node.base.errors import describe_errors
 from node.base.threads import run_in_thread
-from node.operations.table import http_methods
 from node.web.api.calls import Calls, Change, Running
 from node.web.api.operations import HANDLERS
 from node.web.api.replies import failure, refusal, success, unfinished

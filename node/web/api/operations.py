@@ -14,10 +14,10 @@ from node.api import Member, Outcome
 from node.api.http.methods import QUERY_WAIT_S
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
+from node.app.operations.statistics import QUERIES
+from node.app.operations.table import http_methods
 from node.base.threads import run_in_thread
-from node.operations.statistics import QUERIES
-from node.operations.table import http_methods
-from node.operator.inbox_shapes import ids_of
+from node.edge.rpc.inbox_shapes import ids_of
 from node.web import files, history, tasks
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.attention import inbox_for

@@ -10,7 +10,7 @@ from typing_extensions import TypedDict
 from node.api.http import shapes
 from node.api.http.documents import arguments_of, reply_of
 from node.api.http.methods import KEY_HEADER, PREFIX, REPLY_S, http_method, is_read, path_of
-from node.operations.table import http_methods
+from node.app.operations.table import http_methods
 
 _FILE: Final = {"*/*": {"schema": {"type": "string", "contentMediaType": "application/octet-stream"}}}
 

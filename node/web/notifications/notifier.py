@@ -15,9 +15,9 @@ from node.app.folder.login import login_of
 from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.errors import EXPLAINED
 from node.base.threads import run_in_thread
+from node.edge.rpc import OperatorBackend
+from node.edge.rpc.in_process import InProcessClient
 from node.engine.capability import Capability
-from node.operator import OperatorBackend
-from node.operator.in_process import InProcessClient
 from node.web.notifications.destinations import Destination, read_destinations
 from node.web.notifications.events import Event, StallWatch, current_events, finding_events
 from node.web.notifications.outbox import Outbox

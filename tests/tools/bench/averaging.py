@@ -26,7 +26,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.local.processes import ClusterError
+from node.app.practice.processes import ClusterError
 from tests.tools import ROOT
 from tests.tools.bench import exchange
 from tests.tools.bench.crew import Crew, Message

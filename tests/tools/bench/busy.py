@@ -17,10 +17,10 @@ from pathlib import Path
 
 from rich.console import Console
 
-from node.local.plan import Scenario, Share, member_names, partition_rows, read_scenario
-from node.local.processes import ClusterError, ProcessCluster
-from node.local.run import propose_and_approve
-from node.local.screen import Screen
+from node.app.practice.plan import Scenario, Share, member_names, partition_rows, read_scenario
+from node.app.practice.processes import ClusterError, ProcessCluster
+from node.app.practice.run import propose_and_approve
+from node.app.practice.screen import Screen
 from tests.tools.bench.consensus import final_latencies
 from tests.tools.bench.metrics import Metric, percentile, ratio
 from tests.tools.bench.progress import progress

@@ -13,10 +13,10 @@ from pathlib import Path
 
 from node.app.admin.backup import remove_database
 from node.app.folder.settings import Folder
+from node.app.practice.processes import ClusterError, ProcessCluster
 from node.base.types import Height
+from node.edge.rpc import OperatorError
 from node.edge.storage import SqliteReader
-from node.local.processes import ClusterError, ProcessCluster
-from node.operator import OperatorError
 from tests.tools.bench.consensus import committed_rate, registration
 from tests.tools.bench.metrics import Metric, ratio
 

@@ -12,9 +12,9 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
+from node.app.practice.command import clusters_folder
+from node.app.practice.signals import until_signalled
 from node.base.errors import EXPLAINED
-from node.local.command import clusters_folder
-from node.local.signals import until_signalled
 from tests.tools.bench.isolated import measure_isolated
 from tests.tools.bench.metrics import Metric, as_json, describe_machine, machine, median_of, results_file, save_json
 from tests.tools.bench.parts import PARTS, SECONDS_MAX, Place, chosen_parts, part_names

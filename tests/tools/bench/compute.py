@@ -21,9 +21,9 @@ from statistics import median
 
 from node.api import Member
 from node.app.folder.settings import Folder
+from node.app.practice.processes import ClusterError, ProcessCluster
 from node.base.machine import usable_cores
-from node.local.processes import ClusterError, ProcessCluster
-from node.programs.sandbox import why_not
+from node.base.sandbox.sandbox import why_not
 from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.bench.progress import progress
 from tests.tools.lending import jain_index, plan_over_bound

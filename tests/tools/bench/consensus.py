@@ -24,13 +24,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median
 
+from node.app.practice.processes import ClusterError, ProcessCluster
 from node.base.codec import encode
 from node.base.crypto import Ed25519Signer, digest, verify
 from node.base.machine import usable_cores
 from node.base.types import Digest, OrgId, Signature, Transaction, TransactionBody
+from node.edge.rpc import OperatorClient
 from node.ledger.contracts.sharing import Register
-from node.local.processes import ClusterError, ProcessCluster
-from node.operator import OperatorClient
 from tests.tools.bench import echo
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.disk import sync_seconds

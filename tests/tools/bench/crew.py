@@ -15,7 +15,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from node.local.processes import ClusterError
+from node.app.practice.processes import ClusterError
 from tests.tools import ROOT
 
 LINE_BYTES_MAX = 1 << 20

@@ -4,7 +4,7 @@ import asyncio
 import statistics
 from pathlib import Path
 
-from node.local.processes import ProcessCluster
+from node.app.practice.processes import ProcessCluster
 from tests.tools.bench.metrics import Metric
 
 ORGS = ("member-1", "member-2", "member-3", "member-4")

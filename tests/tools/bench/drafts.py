@@ -23,22 +23,22 @@ import pyarrow as pa
 from rich.console import Console
 
 from node.api import Member
-from node.authoring.drafts.job import draft_from_rows
-from node.authoring.drafts.series import SeriesOptions
+from node.app.authoring.drafts.job import draft_from_rows
+from node.app.authoring.drafts.series import SeriesOptions
+from node.app.practice.command import root_of
+from node.app.practice.plan import Share, member_names, partition_rows, read_scenario
+from node.app.practice.processes import ClusterError, ProcessCluster
+from node.app.practice.run import propose_and_approve, settle, watch
+from node.app.practice.screen import Screen
+from node.app.practice.signals import until_signalled
 from node.base.errors import EXPLAINED
+from node.edge.rpc.shapes import JobSummary
 from node.learning.data.codes import suspected_codes
 from node.learning.data.split import write_table
 from node.learning.data.table import read_rows, read_table
 from node.learning.evaluation.predict import judge
 from node.learning.spec.families import TABULAR, TREES
 from node.learning.spec.job import JobSpec
-from node.local.command import root_of
-from node.local.plan import Share, member_names, partition_rows, read_scenario
-from node.local.processes import ClusterError, ProcessCluster
-from node.local.run import propose_and_approve, settle, watch
-from node.local.screen import Screen
-from node.local.signals import until_signalled
-from node.operator.shapes import JobSummary
 from tests.tools.bench.boosting import boosting_score
 from tests.tools.bench.metrics import describe_machine, machine, results_file, save_json
 from tests.tools.bench.series import LOGS, DividedLog

@@ -27,6 +27,7 @@ from node.app.daemon.main import COLLECT_AFTER, SWITCH_INTERVAL_S
 from node.app.folder.settings import Folder
 from node.base.buffers.storage import in_memory
 from node.base.codec import decode, encode
+from node.base.ml.ports import Trained
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.core.permits import EgressPolicy
 from node.edge.storage import FileSealer, make_private_folder
@@ -50,7 +51,6 @@ from node.ledger.contracts.training import (
     job,
     training_round,
 )
-from node.ml.ports import Trained
 from node.testing.contract_bench import ContractBench
 from tests.tools.bench.bare import BareButterfly, Vector
 from tests.tools.bench.crew import Message, Worker

@@ -20,10 +20,10 @@ import psutil
 from rich.console import Console
 
 from node.api import Member
-from node.local.plan import member_names, partition_rows, read_scenario, write_job
-from node.local.processes import ClusterError, ProcessCluster
-from node.local.run import allow_unsandboxed_programs, propose_and_approve
-from node.local.screen import Screen
+from node.app.practice.plan import member_names, partition_rows, read_scenario, write_job
+from node.app.practice.processes import ClusterError, ProcessCluster
+from node.app.practice.run import allow_unsandboxed_programs, propose_and_approve
+from node.app.practice.screen import Screen
 from tests.tools.bench.metrics import BYTES_PER_MB, Metric, ratio
 from tests.tools.bench.progress import progress
 from tests.tools.noise import write_noise

@@ -15,9 +15,9 @@ from pathlib import Path
 import psutil
 import uvloop
 
+from node.app.practice.processes import ClusterError
+from node.app.practice.signals import until_signalled
 from node.base.errors import EXPLAINED
-from node.local.processes import ClusterError
-from node.local.signals import until_signalled
 from tests.tools import ROOT
 from tests.tools.bench import namespaces
 from tests.tools.bench.crew import environment_for

@@ -16,8 +16,8 @@ import psutil
 from safetensors import safe_open
 
 from node.api import Member
-from node.authoring.drafts.script import draft_script
-from node.local.processes import ProcessCluster
+from node.app.authoring.drafts.script import draft_script
+from node.app.practice.processes import ProcessCluster
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.progress import progress
 

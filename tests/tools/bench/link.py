@@ -12,7 +12,7 @@ packets' headers, acknowledgements and retransmissions.
 
 from pathlib import Path
 
-from node.local.processes import ClusterError
+from node.app.practice.processes import ClusterError
 from tests.tools.bench.averaging import MEMBERS, VALUES, measure_job, org_name
 from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.bench.namespaces import Namespaces, Shape

@@ -20,9 +20,9 @@ from pathlib import Path
 
 import psutil
 
+from node.analytics.linkage.client import LinkageWorker
+from node.analytics.linkage.messages import IdTable
 from node.ledger.contracts.linkages import IdKind, Purpose
-from node.linkage.client import LinkageWorker
-from node.linkage.messages import IdTable
 from tests.tools import reference_packages
 from tests.tools.bench.metrics import BYTES_PER_MB, Metric, peak_bytes, ratio
 from tests.tools.bench.progress import progress

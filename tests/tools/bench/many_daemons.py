@@ -19,10 +19,10 @@ import psutil
 
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
+from node.app.practice.processes import ClusterError, ProcessCluster
 from node.base.types import Digest
 from node.core.permits.slots import SealSlot
 from node.learning.spec.families import TABULAR, TREES, Family
-from node.local.processes import ClusterError, ProcessCluster
 from tests.tools import ROOT
 from tests.tools.bench.averaging import as_previous
 from tests.tools.bench.crew import environment_for

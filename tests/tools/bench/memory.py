@@ -9,7 +9,7 @@ import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from node.local.processes import ClusterError, ProcessCluster
+from node.app.practice.processes import ClusterError, ProcessCluster
 from tests.tools.bench.consensus import registration
 from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.bench.progress import progress

@@ -17,8 +17,8 @@ import pyarrow as pa
 from pyarrow import csv
 
 from node.api import Member
+from node.app.practice.processes import ClusterError, ProcessCluster
 from node.base.types import Digest
-from node.local.processes import ClusterError, ProcessCluster
 from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.bench.regression import ORGS, _running, _sums_of
 

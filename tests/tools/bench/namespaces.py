@@ -18,7 +18,7 @@ from typing import Self
 
 import psutil
 
-from node.local.processes import ClusterError, ended_well
+from node.app.practice.processes import ClusterError, ended_well
 
 PROGRAMS = {
     "ip": "iproute2",

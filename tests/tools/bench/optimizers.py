@@ -20,12 +20,12 @@ import pyarrow as pa
 import pyarrow.parquet
 
 import lepton
-from node.authoring.files.jobfile import read_job_file
+from node.app.authoring.files.jobfile import read_job_file
+from node.app.practice.plan import job_of, member_names, partition_rows, read_scenario
 from node.learning.data.examples import read_all_rows
 from node.learning.evaluation.scoring import evaluate_rows
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
-from node.local.plan import job_of, member_names, partition_rows, read_scenario
 
 DESCRIPTION = """\
 Compares FedAvg with FedYogi in the simulator, with the same number of tuning runs for each.

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from node.local.plan import read_scenario
-from node.programs.sandbox import why_not
+from node.app.practice.plan import read_scenario
+from node.base.sandbox.sandbox import why_not
 from tests.tools.bench import compute, consortium, large_model, sixteen_bits
 from tests.tools.bench.averaging import (
     AVERAGING_METRICS,

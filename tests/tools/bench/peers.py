@@ -23,7 +23,7 @@ from pathlib import Path
 import numpy as np
 import psutil
 
-from node.local.processes import ClusterError
+from node.app.practice.processes import ClusterError
 from tests.tools import reference_packages
 from tests.tools.bench.averaging import MEMBERS, ROUNDS, VALUES, measure_job, org_name, places
 from tests.tools.bench.crew import Crew

@@ -22,9 +22,9 @@ from pathlib import Path
 import psutil
 
 from node.app.folder.settings import Folder
+from node.app.practice.plan import member_names, partition_rows, read_scenario
+from node.app.practice.processes import ProcessCluster
 from node.base.machine import usable_cores
-from node.local.plan import member_names, partition_rows, read_scenario
-from node.local.processes import ProcessCluster
 from tests.tools.bench.busy import PERCENT, SCENARIO, training, write_long_job
 from tests.tools.bench.consensus import final_latencies
 from tests.tools.bench.metrics import Metric, percentile, ratio

@@ -9,8 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 from statistics import mean
 
-from node.local.plan import member_names, partition_rows, read_scenario
-from node.local.protections import Protections, protect
+from node.app.practice.plan import member_names, partition_rows, read_scenario
+from node.app.practice.protections import Protections, protect
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.progress import progress
 from tests.tools.poisoning import ATTACKS

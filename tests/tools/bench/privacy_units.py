@@ -12,7 +12,7 @@ from statistics import mean
 
 import numpy as np
 
-from node.local.plan import member_names, partition_rows, read_scenario
+from node.app.practice.plan import member_names, partition_rows, read_scenario
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.progress import progress
 

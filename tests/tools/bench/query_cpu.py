@@ -16,7 +16,7 @@ import psutil
 
 import node
 from node.api import Member
-from node.local.processes import ProcessCluster
+from node.app.practice.processes import ProcessCluster
 from tests.tools.bench.metrics import peak_bytes
 
 WAIT_S = 600

@@ -31,13 +31,13 @@ from pyarrow import parquet
 from node.api import Member
 from node.api.stats_result import StatsResult
 from node.app.folder.settings import Folder
+from node.app.practice.plan import Share, member_names, partition_rows, read_scenario, write_job
+from node.app.practice.processes import ClusterError, ProcessCluster
+from node.app.practice.study import start_study
 from node.base.types import Digest
 from node.edge.storage.reader import SqliteReader
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
-from node.local.plan import Share, member_names, partition_rows, read_scenario, write_job
-from node.local.processes import ClusterError, ProcessCluster
-from node.local.study import start_study
 from tests.tools import reference_packages
 from tests.tools.bench.metrics import Metric, peak_bytes, ratio, reset_peak
 from tests.tools.bench.training import ROUNDS, read_records, round_seconds, train_federated

@@ -10,8 +10,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from node.authoring.files.rules.rulesfile import read_rules
-from node.authoring.files.rules.templates import TEMPLATES, template_text
+from node.app.authoring.files.rules.rulesfile import read_rules
+from node.app.authoring.files.rules.templates import TEMPLATES, template_text
 from node.base.crypto import digest
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts.access import Ask

@@ -11,9 +11,9 @@ import statistics
 import sys
 from pathlib import Path
 
+from node.app.practice.plan import member_names, partition_rows, read_scenario, scenario_names
+from node.app.practice.processes import ClusterError
 from node.learning.spec.job import JobSpec
-from node.local.plan import member_names, partition_rows, read_scenario, scenario_names
-from node.local.processes import ClusterError
 from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.bench.progress import progress
 

@@ -9,13 +9,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from node.app.authoring.drafts.script import draft_script
+from node.app.authoring.files.jobfile import terms_from_file
 from node.app.jobs.proposal import for_ledger
-from node.authoring.drafts.script import draft_script
-from node.authoring.files.jobfile import terms_from_file
+from node.base.sandbox.extra_files import ExtraFiles
 from node.base.types import PROTOCOL_VERSION
 from node.learning.spec.job import JobSpec
 from node.learning.worker.learner import ProcessLearner
-from node.programs.extra_files import ExtraFiles
 from tests.tools.bench import distributed
 from tests.tools.bench.distributed import JOB, ORG, Round, compare, torchrun
 from tests.tools.bench.metrics import Metric

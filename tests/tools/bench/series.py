@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from pyarrow import csv, parquet
 from sklearn.metrics import r2_score
 
-from node.authoring.drafts.series import SeriesOptions
+from node.app.authoring.drafts.series import SeriesOptions
 from node.learning.evaluation.predict import predict
 from node.learning.spec.spans import length_of
 

@@ -20,10 +20,10 @@ from statistics import median
 import psutil
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from node.app.practice.processes import ClusterError, ProcessCluster
 from node.base.codec import encode
 from node.base.types import OrgId
 from node.ledger.contracts.sharing import Authorize
-from node.local.processes import ClusterError, ProcessCluster
 from tests.tools.bench import stream
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.disk import copy_seconds

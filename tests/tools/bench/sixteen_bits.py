@@ -19,7 +19,7 @@ from typing import Any
 import numpy as np
 
 import lepton
-from node.local.plan import SCENARIOS
+from node.app.practice.plan import SCENARIOS
 from tests.tools import ROOT
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.progress import progress

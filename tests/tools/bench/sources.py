@@ -14,7 +14,7 @@ import psutil
 from pyarrow import parquet
 
 from node.app.folder.vaults import open_vault
-from node.local.processes import ProcessCluster
+from node.app.practice.processes import ProcessCluster
 from tests.tools.bench.metrics import BYTES_PER_MB, Metric, ratio
 from tests.tools.postgres import Postgres, programs, running_postgres
 

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from node.local.processes import ProcessCluster
+from node.app.practice.processes import ProcessCluster
 from tests.tools.bench.metrics import Metric, ratio
 
 TURNS = 15

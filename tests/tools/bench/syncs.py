@@ -15,7 +15,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from node.local.processes import ClusterError, ProcessCluster
+from node.app.practice.processes import ClusterError, ProcessCluster
 from tests.tools.bench.consensus import ORGS, registration
 from tests.tools.bench.metrics import Metric, ratio
 

@@ -18,16 +18,16 @@ from pathlib import Path
 from rich.console import Console
 
 from node.app.folder.settings import Folder
+from node.app.practice.plan import Scenario, Share, member_names, partition_rows, read_scenario, write_job
+from node.app.practice.processes import ClusterError, ProcessCluster
+from node.app.practice.run import propose_and_approve, settle
+from node.app.practice.screen import Screen
 from node.base.types import Digest
 from node.edge.storage.reader import SqliteReader
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, TrainingRound
 from node.ledger.contracts.training.store import training_rounds
-from node.local.plan import Scenario, Share, member_names, partition_rows, read_scenario, write_job
-from node.local.processes import ClusterError, ProcessCluster
-from node.local.run import propose_and_approve, settle
-from node.local.screen import Screen
 from tests.tools.bench import drill
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.epoch import measure_epoch

@@ -14,10 +14,10 @@ from pathlib import Path
 from rich.console import Console
 
 import node
-from node.local.plan import Share
-from node.local.processes import ClusterError, ProcessCluster
-from node.local.run import propose_and_approve
-from node.local.screen import Screen
+from node.app.practice.plan import Share
+from node.app.practice.processes import ClusterError, ProcessCluster
+from node.app.practice.run import propose_and_approve
+from node.app.practice.screen import Screen
 from tests.tools.bench.namespaces import Namespaces
 from tests.tools.bench.wan import FAR, FarApart
 

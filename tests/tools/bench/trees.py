@@ -32,7 +32,8 @@ import psutil
 import pyarrow as pa
 from pyarrow import parquet
 
-from node.authoring.drafts.job import draft_from_rows
+from node.app.authoring.drafts.job import draft_from_rows
+from node.app.practice.processes import ClusterError
 from node.base.types import Digest, OrgId
 from node.learning.data.rows import Rows
 from node.learning.spec.families import TREES
@@ -45,7 +46,6 @@ from node.learning.trees.objectives import child_weight_of
 from node.learning.trees.site import Site
 from node.learning.trees.table import table_of
 from node.learning.worker.learner import ProcessLearner
-from node.local.processes import ClusterError
 from tests.tools import ROOT, reference_packages
 from tests.tools.bench.averaging import MEMBERS, as_previous, previous_code
 from tests.tools.bench.crew import environment_for

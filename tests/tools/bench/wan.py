@@ -22,14 +22,14 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from node.app.authoring.files.jobfile import DEADLINE_MS
 from node.app.folder.settings import read_settings, write_settings
-from node.authoring.files.jobfile import DEADLINE_MS
+from node.app.practice.plan import Share, member_names, partition_rows, read_scenario, write_job
+from node.app.practice.processes import START_S_MAX, ProcessCluster
+from node.app.practice.run import settle
 from node.base.types import Digest
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import TrainingRound
-from node.local.plan import Share, member_names, partition_rows, read_scenario, write_job
-from node.local.processes import START_S_MAX, ProcessCluster
-from node.local.run import settle
 from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.bench.namespaces import Namespaces, Shape
 from tests.tools.bench.training import read_records, round_seconds, train_baseline, train_federated

@@ -22,10 +22,10 @@ from rich.console import Console
 
 from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder
-from node.local.plan import member_names, partition_rows, read_scenario
-from node.local.processes import ProcessCluster
-from node.local.run import propose_and_approve
-from node.local.screen import Screen
+from node.app.practice.plan import member_names, partition_rows, read_scenario
+from node.app.practice.processes import ProcessCluster
+from node.app.practice.run import propose_and_approve
+from node.app.practice.screen import Screen
 from node.web.pages import FRESH_S
 from tests.tools.bench import barepage
 from tests.tools.bench.consensus import final_latencies

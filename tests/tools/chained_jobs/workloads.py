@@ -7,12 +7,12 @@ import numpy as np
 
 from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.formula.models import glm_query
+from node.base.ml.accounting import cost_of
 from node.base.types import Digest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.trees.boosting import sums_max
 from node.ledger.contracts import privacy, studies, training
-from node.ml.accounting import cost_of
 from tests.tools.chained_jobs.world import World
 from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows

@@ -9,13 +9,13 @@ from contextlib import redirect_stdout
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.app.practice.command import SpawnOptions, spawn
+from node.app.practice.plan import read_scenario
+from node.app.practice.signals import interrupted
 from node.base.errors import EXPLAINED
 from node.learning.data.table import read_table
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE
-from node.local.command import SpawnOptions, spawn
-from node.local.plan import read_scenario
-from node.local.signals import interrupted
 from tests.tools.bench.scenarios import classifier_scenarios
 from tests.tools.curves.drawing import Curve, draw
 

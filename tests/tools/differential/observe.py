@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from unittest import mock
 
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.learning.evaluation.predict import predict
@@ -21,7 +22,6 @@ from node.learning.training.initial_model import prepare_from
 from node.learning.training.start_model import with_start_file
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.process import Worker
-from node.ml.ports import LearnerError
 from tests.tools.differential.cases import ROUNDS
 
 

@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from node.local import signals
+from node.app.practice import signals
 from tests.tools.fuzz.run import BATCH, Failure, Tally, feed_one, run_target
 from tests.tools.fuzz.targets import TARGETS
 from tests.tools.options import count

@@ -6,6 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from node.app.admin.audit import gather
+from node.app.documents.auditfile import readable_audit
+from node.app.documents.prooffile import ProofFileError, proof_text, read_proof
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import Ed25519Signer, digest
 from node.base.types import (
@@ -19,8 +21,6 @@ from node.base.types import (
     Signature,
     genesis_signing_bytes,
 )
-from node.documents.auditfile import readable_audit
-from node.documents.prooffile import ProofFileError, proof_text, read_proof
 from node.edge.storage import FileError, FileVoteLog, StoreError, draft_genesis, read_card, read_genesis, write_card
 from node.edge.storage.genesis import write_genesis_draft
 from node.edge.storage.identity import make_tls_secret, sign_card

@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.data.features import statistics_of
 from node.learning.data.table import read_rows
@@ -11,7 +12,6 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.statistics import combine
-from node.ml.ports import LearnerError
 
 Built = tuple[list[bytes], Callable[[bytes], bool]]
 

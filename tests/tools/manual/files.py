@@ -6,12 +6,12 @@ from pydantic import BaseModel
 
 from node.analytics.spec import plan
 from node.api import resources
+from node.app.authoring.files import jobfile, program_table, protection_tables, schemafile, studyfile
+from node.app.authoring.files.about_table import AboutTable
+from node.app.authoring.files.rules import rulesfile
 from node.app.folder import settings
 from node.app.folder.oidc_settings import Oidc
 from node.app.tasks import taskfile
-from node.authoring.files import jobfile, program_table, protection_tables, schemafile, studyfile
-from node.authoring.files.about_table import AboutTable
-from node.authoring.files.rules import rulesfile
 from node.learning.spec import columns, history, models, recipe, sums, trees
 from node.learning.spec import settings as recipe_settings
 from node.learning.spec.evaluation import EvaluationSettings

@@ -17,7 +17,7 @@ import sys
 from pathlib import Path
 
 from node.app.admin.daemon_status import daemon_info
-from node.operator import DaemonUnreachable, OperatorClient
+from node.edge.rpc import DaemonUnreachable, OperatorClient
 from tests.tools.manual.transcript import Transcript
 
 BLOCK = re.compile(r"^```(\w+) (?:run|file=(\S+))\n(.*?)^```$", re.MULTILINE | re.DOTALL)

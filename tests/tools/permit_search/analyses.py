@@ -8,12 +8,12 @@ from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, version_for
 from node.app.jobs.queries import ask
 from node.base.codec import decode
+from node.base.ml.accounting import cost_of
 from node.base.types import PROTOCOL_VERSION, ZERO_DIGEST
+from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
-from node.ml.accounting import cost_of
-from node.operator import OperatorRefusal, StudyOptions
 from tests.tools.inline_workers import inline_workers
 from tests.tools.permit_search.analyses_oracle import AnalysesOracle, Approval
 from tests.tools.permit_search.theme import Theme

@@ -7,10 +7,10 @@ from fractions import Fraction
 
 from node.analytics.spec.recipe import decode_recipe
 from node.base.codec import decode
+from node.base.ml.accounting import cost_of
 from node.engine.training.requests import ChainRequest, LeavesRequest, ResultRequest, StatisticsRequest
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
-from node.ml.accounting import cost_of
 from tests.tools.permit_search.oracle import Consent, Oracle, require
 from tests.tools.permit_search.world import OWNER
 

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
+from node.analytics.linkage.client import LinkageWorker
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, version_for
@@ -15,13 +16,12 @@ from node.app.jobs.queries import ask
 from node.app.tasks.allowlist import Programs
 from node.base.errors import ExplainedError
 from node.core.permits import Kind, Name
+from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.engine.tasks.requests import TaskResult
 from node.engine.transfer.requests import ChunksRequest, DigestsRequest, EnvelopeRequest, Fetching, Keeping
 from node.ledger.contracts import access, replicas, sharing, studies
 from node.ledger.contracts.access.types import Fetch
 from node.ledger.contracts.contract import view
-from node.linkage.client import LinkageWorker
-from node.operator import OperatorRefusal, StudyOptions
 from tests.tools.inline_workers import inline_workers
 from tests.tools.linkage_members import inline_request
 from tests.tools.permit_search import listing

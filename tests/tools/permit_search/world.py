@@ -13,11 +13,11 @@ from node.app.folder.settings import Settings, write_settings
 from node.base.codec import decode, encode
 from node.base.crypto import SealError, open_sealed_with_any
 from node.base.ports import BulkRefused
+from node.edge.rpc import OperatorRefusal
 from node.engine.exchange.requests import Ask, ask_for, relay_info
 from node.ledger.audit import payload_of
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
-from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
 
 OWNER, FORGER = "west", "east"

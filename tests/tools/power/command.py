@@ -10,9 +10,9 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
+from node.app.practice import signals
 from node.edge.storage.errors import StoreError
 from node.ledger.errors import LedgerError
-from node.local import signals
 from tests.tools.options import count, count_or_none
 from tests.tools.power.replay import Crashes, lose_engine_power, lose_power
 from tests.tools.power.vfs import VfsUnavailable

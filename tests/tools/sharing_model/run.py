@@ -9,13 +9,13 @@ from random import Random
 from node.api import InvalidArgument, Member, NotAccepted
 from node.app.folder.settings import Settings, write_settings
 from node.app.folder.vaults import registration
+from node.app.text.timestamps import iso
 from node.base.codec import encode
-from node.common.timestamps import iso
+from node.edge.rpc.in_process import InProcessClient
 from node.edge.vault import open_source
 from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching
 from node.ledger.contracts import access, agreements, rules, sharing
 from node.ledger.contracts.contract import view
-from node.operator.in_process import InProcessClient
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.forgery import refusal
 from tests.tools.permit_search.loop import MemberLoop

@@ -7,7 +7,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from node.local import signals
+from node.app.practice import signals
 from tests.tools.options import count, count_or_none
 from tests.tools.simulation.bugs import CAUGHT_SHARE_MIN, Caught, hunt_all
 from tests.tools.simulation.campaign import Campaign, CampaignReport, Failure, run_campaign

@@ -12,9 +12,9 @@ from typing import Any
 import psutil
 
 from node.app.folder.settings import Folder
+from node.app.practice.processes import LOG, ProcessCluster
 from node.base.types import Digest, Height, OrgId
 from node.edge.storage import SqliteReader
-from node.local.processes import LOG, ProcessCluster
 from tests.tools.soak.operators import lepton
 from tests.tools.soak.watch import WARM_UP_BLOCKS, Sample, Slope
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import uvloop
 from rich.console import Console
 
+from node.app.practice.signals import until_signalled
 from node.base.errors import EXPLAINED
-from node.local.signals import until_signalled
 from tests.tools import ROOT
 from tests.tools.soak.membership import grow_and_shrink
 from tests.tools.soak.plan import FaultKind

@@ -13,9 +13,9 @@ from itertools import combinations
 import psutil
 
 from node.app.folder.settings import Folder
+from node.app.practice.processes import ClusterError, ProcessCluster, wipe
 from node.base.types import OrgId
-from node.local.processes import ClusterError, ProcessCluster, wipe
-from node.operator import OperatorError
+from node.edge.rpc import OperatorError
 from tests.tools.soak.operators import COMMAND_S_MAX, lepton
 from tests.tools.soak.plan import Episode, FaultKind
 from tests.tools.soak.wires import Wires

@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+from node.app.practice.processes import ProcessCluster
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId
+from node.edge.rpc import OperatorError
 from node.ledger.contracts.sharing import Register
-from node.local.processes import ProcessCluster
-from node.operator import OperatorError
 
 SUBMITTERS = 2
 """At each member's socket."""

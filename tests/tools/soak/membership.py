@@ -13,9 +13,9 @@ from itertools import pairwise
 from pathlib import Path
 
 from node.app.folder.settings import Folder
+from node.app.practice.processes import ClusterError, ProcessCluster
 from node.base.types import Height, OrgId
 from node.edge.storage import SqliteReader
-from node.local.processes import ClusterError, ProcessCluster
 from tests.tools.soak import checks
 from tests.tools.soak.checks import Check
 from tests.tools.soak.load import SUBMITTERS, Load

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from node.app.practice.processes import ClusterError, ProcessCluster
 from node.base.types import OrgId
-from node.local.processes import ClusterError, ProcessCluster
-from node.operator import OperatorError
+from node.edge.rpc import OperatorError
 
 COMMAND_S_MAX = 90.0
 POLL_S = 0.2

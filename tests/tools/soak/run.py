@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from node.app.folder.settings import read_settings
+from node.app.practice.processes import ProcessCluster
 from node.base.types import OrgId
-from node.local.processes import ProcessCluster
 from tests.tools.soak import checks
 from tests.tools.soak.checks import Check
 from tests.tools.soak.faults import Faults

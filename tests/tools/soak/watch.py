@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any
 
+from node.app.practice.processes import ProcessCluster
 from node.base.types import OrgId
-from node.local.processes import ProcessCluster
-from node.operator import OperatorError
+from node.edge.rpc import OperatorError
 
 EVERY_S = 1.0
 WARM_UP_BLOCKS = 5_000

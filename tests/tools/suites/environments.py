@@ -17,7 +17,7 @@ from pathlib import Path
 
 from packaging.requirements import Requirement
 
-from node.programs.sandbox import sandbox_failure
+from node.base.sandbox.sandbox import sandbox_failure
 from tests.tools import ROOT, podman
 
 BUILD = ROOT / "build"

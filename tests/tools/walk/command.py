@@ -11,11 +11,11 @@ from pathlib import Path
 
 from rich.console import Console
 
+from node.app.practice import signals
+from node.app.practice.command import print_member_commands, root_of
+from node.app.practice.plan import member_names, partition_rows, read_scenario, write_job
+from node.app.practice.processes import ProcessCluster
 from node.base.errors import EXPLAINED
-from node.local import signals
-from node.local.command import print_member_commands, root_of
-from node.local.plan import member_names, partition_rows, read_scenario, write_job
-from node.local.processes import ProcessCluster
 from tests.tools.walk.network import FOUNDERS, NetworkStory
 from tests.tools.walk.sharing import SharingStory
 from tests.tools.walk.shell import Shell

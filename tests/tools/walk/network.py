@@ -8,12 +8,12 @@ from contextlib import suppress
 from typing import Any
 
 from node.app.folder.settings import Folder
+from node.app.practice.processes import LOG, ProcessCluster, wipe
 from node.base.codec import encode
 from node.base.types import Digest
+from node.edge.rpc import OperatorError, Outcome
 from node.edge.transport import free_port
 from node.ledger.contracts.sharing import Register
-from node.local.processes import LOG, ProcessCluster, wipe
-from node.operator import OperatorError, Outcome
 from tests.tools.walk.shell import PROGRESS_S_MAX, Shell, WalkFailed, bent
 
 FIRST, SECOND, THIRD, FOURTH = FOUNDERS = ("budapest", "cleveland", "long_beach", "zurich_basel")

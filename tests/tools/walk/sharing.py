@@ -8,8 +8,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-from node.local.processes import ProcessCluster
-from node.operator import OperatorError
+from node.app.practice.processes import ProcessCluster
+from node.edge.rpc import OperatorError
 from tests.tools.noise import write_noise
 from tests.tools.walk.shell import PROGRESS_S_MAX, Shell, Typed, WalkFailed, bent
 

@@ -7,7 +7,7 @@ import pytest
 from node.api import InvalidArgument
 from node.api.arguments import parse_moment, parse_until
 from node.api.cited_documents import salted_digest
-from node.common.timestamps import until_text
+from node.app.text.timestamps import until_text
 
 SALT = "0f" * 16
 SHA256 = hashlib.sha256(b"price").hexdigest()

@@ -1,7 +1,7 @@
 from types import SimpleNamespace
 
 from node.api.oversight.audit_wording import display_text
-from node.documents.auditfile import not_proven
+from node.app.documents.auditfile import not_proven
 
 
 def test_every_limitation_of_an_audit_has_display_wording():

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from node.api.model_cards import agreement_warnings
-from node.documents.modelcard import read_record
+from node.app.documents.modelcard import read_record
 from node.ledger.contracts import access, agreements
 from node.ledger.system import head
 from tests.tools.model_cards import PURPOSE, Story

@@ -4,8 +4,8 @@ import pytest
 
 from node.api import Member
 from node.api.programs import functions_in
-from node.authoring.drafts.flower import _ENTRY
-from node.ml.ports import LearnerError
+from node.app.authoring.drafts.flower import _ENTRY
+from node.base.ml.ports import LearnerError
 
 SOURCE = """
 import torch

@@ -14,8 +14,8 @@ from node.analytics.spec.kinds import KINDS, PRIVATE_KINDS, load
 from node.analytics.sums.procedure import Procedure
 from node.api.http.methods import http_method
 from node.api.queries import Queries
+from node.app.text.query_text import query_text
 from node.cli.main import lepton
-from node.common.query_text import query_text
 from tests.tools.query_examples import EXAMPLES, STUDY, Echo, echo_request, examples_of, recording_server, scope_of
 from tests.tools.remote_user import use_laptop
 

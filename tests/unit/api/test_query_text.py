@@ -6,7 +6,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.queries.registry import procedure_for
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.query import Analysis
-from node.common.query_text import query_text
+from node.app.text.query_text import query_text
 from tests.tools.query_examples import PLAN, examples_of
 
 FIELDS = [

@@ -15,11 +15,11 @@ import lepton
 from node.api import DaemonUnreachable, InvalidArgument, Member
 from node.api.remote import NeedsServer, RemoteError, RemoteMember, Unauthorized, connection, errors
 from node.api.remote.logins import logins_file, server_url
+from node.app.operations.table import remote_commands
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.cli.main import lepton as cli
 from node.cli.remote.commands import for_remote_user
-from node.operations.table import remote_commands
 from tests.tools.remote_user import use_laptop, web_server, write_certificate
 
 HTML = {"Content-Type": "text/html"}

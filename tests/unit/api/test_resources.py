@@ -4,7 +4,7 @@ import pytest
 
 from node.api.errors import InvalidArgument
 from node.api.resources import AmountSpec, Resources
-from node.common.units import AmountError, duration_ms, size_mb
+from node.app.text.units import AmountError, duration_ms, size_mb
 from node.ledger.contracts.resources import Amount
 
 

@@ -1,7 +1,7 @@
 """What an owner is shown of a study and its amendments."""
 
 from node.api.study.text import term_rows
-from node.authoring.files.plan_changes import changes
+from node.app.authoring.files.plan_changes import changes
 from tests.tools.site_tables import NUMERIC, plan_of
 
 

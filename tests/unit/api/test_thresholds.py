@@ -8,11 +8,11 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import Member
+from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import columns_of
 from node.learning.evaluation.thresholds import Threshold
-from node.ml.ports import LearnerError
 from tests.tools.forests import random_model_file, tree_recipe
 from tests.tools.tree_jobs import COLUMNS, HEADER, LABELS, tree_rows
 

@@ -9,9 +9,9 @@ from sklearn.metrics import brier_score_loss, r2_score, roc_auc_score
 from node.analytics.reports.build import build_report
 from node.analytics.reports.output import as_text
 from node.api.training.validation import validate_file
+from node.base.ml.ports import LearnerError
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
-from node.ml.ports import LearnerError
 
 pytestmark = pytest.mark.slow
 

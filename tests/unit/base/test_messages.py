@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from node.api import InvalidArgument
 from node.base.message_layouts import decode_layouts, encode_layouts, layout_of, pack, unpack, with_layouts
 from node.base.messages import Message, Remedy, as_note, edited, is_warning, without_label
-from node.programs.framing import HEADER_BYTES_MAX, frame_head, read_request
+from node.base.sandbox.framing import HEADER_BYTES_MAX, frame_head, read_request
 from tests.tools.message_templates import fields_in, templates
 
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.job import JobSpec
-from node.ml.ports import LearnerError
 
 SCOTLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0073\U000e0063\U000e0074\U000e007f"
 

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 from node.app.folder.settings import Settings, write_settings
 from node.cli.datasets.access import show_requests
 from node.cli.main import lepton
-from node.operator import DaemonUnreachable
+from node.edge.rpc import DaemonUnreachable
 
 REFUSED: dict[str, Any] = {
     "id": "7c01beef" * 8,

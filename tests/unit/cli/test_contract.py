@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from node.authoring.files.rules.errors import RulesFileError
+from node.app.authoring.files.rules.errors import RulesFileError
 from node.cli.basics import CommandError
 from node.cli.main import lepton
 

@@ -10,12 +10,12 @@ from typer.testing import CliRunner
 from node.api import NotAccepted, Outcome
 from node.api.reviews.questions import job_question
 from node.api.reviews.summary import ChosenData
+from node.app.text.terminal import plain_console
 from node.cli.jobs.protections import suggest_job_data
 from node.cli.jobs.terms import _status
 from node.cli.jobs.watch import _command_for_model, _forecast_advice, _progress
 from node.cli.main import lepton
-from node.common.terminal import plain_console
-from node.operator import DaemonUnreachable
+from node.edge.rpc import DaemonUnreachable
 
 JOB = {
     "id": "3f9a",

@@ -3,7 +3,7 @@
 import pytest
 
 from node.api.shapes import Job
-from node.authoring.files.protection_tables import aggregation_as_json
+from node.app.authoring.files.protection_tables import aggregation_as_json
 from node.cli.basics import console
 from node.cli.jobs.terms import print_job
 from node.ledger.contracts.training import Aggregation

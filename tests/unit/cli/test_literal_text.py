@@ -8,9 +8,9 @@ import pytest
 from rich.progress import Progress
 
 import node
+from node.app.text.terminal import plain_console, text_column
 from node.cli import basics
 from node.cli.progress import byte_bar
-from node.common.terminal import plain_console, text_column
 
 TEXTS = ["age:smoking:bmi", "[bold]a[/bold]", "[/b]", "a\\[b]", "ends with \\", "{task} 12 '/a/b' True"]
 

@@ -3,11 +3,11 @@
 from node.api.stats import _waiting_for
 from node.app.admin.daemon_status import DaemonInfo, PeerInfo
 from node.app.jobs.terms import describe_weights
+from node.app.text.member_lists import some_of
 from node.cli.admin.status import _print_peers
 from node.cli.basics import progress_lines
 from node.cli.jobs.status import WAITING_POLLS
 from node.cli.jobs.watch import _cohort
-from node.common.member_lists import some_of
 from tests.unit.cli.test_jobstatus import STATUS, messages
 
 ORGS = [f"site{number:02}" for number in range(64)]

@@ -8,13 +8,13 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import InvalidArgument
+from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.data.table import read_rows
 from node.learning.export.feature_table import exported_features
 from node.learning.spec.modelfile import open_forest, write_model
 from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.trees.matrix import matrix_of
-from node.ml.ports import LearnerError
 from tests.tools.forests import LABELS, naive_margins, tree_preprocessing, tree_recipe
 from tests.tools.tree_exports import SHAPES, forest_file, raw_rows, write_rows
 

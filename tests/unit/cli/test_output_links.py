@@ -7,15 +7,15 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import Member
-from node.authoring.files.jobfile import read_job_file, with_program
+from node.app.authoring.files.jobfile import read_job_file, with_program
 from node.base.errors import EXPLAINED
 from node.base.output_links import require_no_output_link
+from node.base.sandbox.bundle import read_program
+from node.base.sandbox.data_folder import scan
 from node.cli.main import lepton
 from node.edge.vault import open_source
-from node.programs.bundle import read_program
-from node.programs.data_folder import scan
 from node.tables import file_source
-from tests.unit.programs.test_bundle import write
+from tests.unit.base.sandbox.test_bundle import write
 
 JOB = "north/outputs/0123456789abcdef"
 REFUSAL = f"in the output folder /.*/{JOB},"

@@ -5,11 +5,11 @@ import csv
 import pytest
 from typer.testing import CliRunner
 
+from node.app.practice.plan import read_scenario
+from node.app.practice.practice import OWNER_COLUMNS
 from node.cli.local.practice import Example
 from node.cli.main import lepton
 from node.learning.data.table import read_table
-from node.local.plan import read_scenario
-from node.local.practice import OWNER_COLUMNS
 
 
 def practice(*words):

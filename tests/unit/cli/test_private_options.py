@@ -9,7 +9,7 @@ from node.analytics.reports.numbers import share_text
 from node.analytics.spec.descriptive import Count
 from node.api import InvalidArgument
 from node.api.statistics.spending import Spending, find_paid
-from node.authoring.files.studyfile import read_study_file
+from node.app.authoring.files.studyfile import read_study_file
 from node.cli.main import lepton
 from tests.tools.private_registry import STUDY, write_registry
 

@@ -9,14 +9,14 @@ from typer.testing import CliRunner
 from node.api import InvalidArgument, Member
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
+from node.base.sandbox.source import run_source
 from node.base.types import Digest
 from node.cli.main import lepton
+from node.edge.rpc import topics
 from node.engine.tasks import Inputs, TaskStore
 from node.engine.tasks.documents import Outcome, Results
 from node.learning.spec.models import Program
 from node.ledger.contracts.tasks import RangeId
-from node.operator import topics
-from node.programs.source import run_source
 
 FIRST, SECOND = "3f9a" + "0" * 60, "3f9a" + "1" * 60
 

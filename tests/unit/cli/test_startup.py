@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from node.cli.lazy_commands import _PANELS
 from node.cli.main import lepton
-from node.operator import OperatorServer
+from node.edge.rpc import OperatorServer
 from node.testing.cluster import Cluster
 
 pytestmark = pytest.mark.slow
@@ -63,7 +63,7 @@ async def test_status_and_lists_import_neither_the_ledger_nor_the_python_client(
             await server.close()
 
     assert output.startswith(title)
-    assert "node.operator.client" in modules
+    assert "node.edge.rpc.client" in modules
     assert modules & NEVER == set()
 
 

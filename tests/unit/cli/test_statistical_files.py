@@ -11,9 +11,9 @@ import pyreadstat
 import pytest
 from typer.testing import CliRunner
 
-from node.authoring.files.schemafile import read_schema_file
+from node.app.authoring.files.schemafile import read_schema_file
+from node.app.practice.plan import member_names, partition_rows, read_scenario
 from node.cli.main import lepton
-from node.local.plan import member_names, partition_rows, read_scenario
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ import pytest
 
 from node.cli.basics import CommandError
 from node.cli.compute import task
-from node.operator import DaemonUnreachable
+from node.edge.rpc import DaemonUnreachable
 
 CONTEXT = SimpleNamespace(obj=None)
 TASK = {"id": "3f9a" * 16}

@@ -3,8 +3,8 @@
 import os
 from dataclasses import asdict
 
+from node.app.text.terminal import plain_console
 from node.cli.compute.top import load_table
-from node.common.terminal import plain_console
 from node.edge.compute.meter import Meter
 
 

@@ -6,7 +6,7 @@ from typer.testing import CliRunner
 
 from node.api import InvalidArgument
 from node.cli.main import lepton
-from node.operator import DaemonUnreachable
+from node.edge.rpc import DaemonUnreachable
 
 
 def restore(folder: Path, name: str) -> BaseException | None:

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from typer.testing import CliRunner
 
-from node.authoring.drafts.job import TREES_ROWS_MIN
+from node.app.authoring.drafts.job import TREES_ROWS_MIN
 from node.cli.basics import console
 from node.cli.main import lepton
 

@@ -11,13 +11,14 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.admin.audit import gather
+from node.app.documents.auditfile import audit_in, audit_text, check_readable, readable_audit
+from node.app.documents.prooffile import ProofFileError, read_proof_json
 from node.base.codec import decode, encode
 from node.base.crypto import digest
+from node.base.ml.accounting import cost_of, epsilon_of
 from node.base.types import Digest, OrgId, Transaction
 from node.cli.ledger.proof import merge_audit_parts, show_verified
 from node.cli.main import lepton
-from node.documents.auditfile import audit_in, audit_text, check_readable, readable_audit
-from node.documents.prooffile import ProofFileError, read_proof_json
 from node.edge.storage import SqliteReader
 from node.edge.storage.sqlite import SqliteStore
 from node.ledger.audit import Audit, ProvenEntry, Subject, claims, joined, rows, verify_audit
@@ -32,7 +33,6 @@ from node.ledger.contracts.training import Approve, ApproveSigned, JobTerms, Use
 from node.ledger.errors import Untrusted
 from node.ledger.genesis import genesis_writes
 from node.ledger.protocol import LATEST
-from node.ml.accounting import cost_of, epsilon_of
 from node.testing.signing import verify_hash
 from tests.tools.founding import GENESIS_TIME_MS, Founding, MemoryChain
 from tests.tools.study_bench import KEY, SIGNATURE

@@ -7,6 +7,7 @@ from typing import Any, cast
 
 import pytest
 
+from node.app.documents.prooffile import ProofFileError, key_bytes, proof_text, read_proof, shown_bytes
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import digest
 from node.base.types import (
@@ -20,7 +21,6 @@ from node.base.types import (
     Transaction,
     card_signing_bytes,
 )
-from node.documents.prooffile import ProofFileError, key_bytes, proof_text, read_proof, shown_bytes
 from node.ledger import system
 from node.ledger.contracts.membership import Leave, Present
 from node.ledger.contracts.sharing import Register

@@ -9,7 +9,7 @@ from openpyxl import Workbook
 from pyarrow import parquet
 
 import lepton
-from node.authoring.drafts.job import JobDraftError, draft_from_rows
+from node.app.authoring.drafts.job import JobDraftError, draft_from_rows
 from node.tables import file_source, open_rows, parse_read_as
 from node.tables.writing import open_writer
 

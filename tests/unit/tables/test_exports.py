@@ -12,7 +12,7 @@ from node.api import Member
 from node.app.folder.settings import Settings, write_settings
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
-from node.programs.data_digests import data_digest
+from node.base.sandbox.data_digests import data_digest
 from node.tables import TableError, TableSource, file_source, open_rows, parse_read_as, with_types
 from node.tables.parquet_parts import write_as_one_file
 from node.tables.removal import copy_rows

@@ -14,8 +14,8 @@ from node.analytics.data.drafting import draft_plan, local_plan
 from node.analytics.data.reading import read_rows
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
+from node.base.ml.ports import LearnerError
 from node.base.read_hints import LEGACY_MATCHING
-from node.ml.ports import LearnerError
 from node.tables import file_source, open_rows, parse_read_as
 from node.tables.matcher import Matcher, merged_spellings, merged_truths
 from tests.tools.matching import (

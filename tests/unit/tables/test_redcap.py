@@ -15,10 +15,10 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import encode_plan
 from node.analytics.worker.messages import Load, Table
 from node.analytics.worker.process import Worker
-from node.authoring.drafts.job import draft_from_rows
+from node.app.authoring.drafts.job import draft_from_rows
 from node.base.errors import ExplainedError
 from node.base.messages import Message
-from node.programs.data_digests import data_digest
+from node.base.sandbox.data_digests import data_digest
 from node.tables import TableError, file_source, find_person_column, open_rows, parse_read_as
 from node.tables.redcap import key_columns
 from node.tables.redcap_choices import count_by_choice, is_chosen

@@ -12,8 +12,8 @@ import pyreadstat
 import pytest
 from pyarrow import parquet
 
+from node.analytics.linkage.normalization import normalize
 from node.ledger.contracts.linkages import IdKind
-from node.linkage.normalization import normalize
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as
 from node.tables.ids import clean_ids, columns_with, find_persons, read_ids
 from node.tables.readstat.stored import METADATA_KEY

@@ -5,7 +5,7 @@ import pyarrow as pa
 import pytest
 from pyarrow import csv
 
-from node.authoring.drafts.job import draft_from_rows
+from node.app.authoring.drafts.job import draft_from_rows
 from node.tables import file_source, find_person_column
 from node.tables.persons import suspected_person_column
 

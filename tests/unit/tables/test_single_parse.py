@@ -3,7 +3,7 @@
 import pytest
 
 from node.analytics.data.drafting import draft_plan
-from node.authoring.drafts.job import draft_from_rows
+from node.app.authoring.drafts.job import draft_from_rows
 from node.tables import delimited, encoding, file_source, open_rows
 
 HEADER = "patient_id;weight;ward;ill\n"

@@ -12,14 +12,14 @@ from node.analytics.data.drafting import draft_plan
 from node.analytics.data.reading import read_rows as read_site
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
-from node.authoring.drafts.job import draft_from_rows
+from node.app.authoring.drafts.job import draft_from_rows
+from node.base.ml.ports import LearnerError
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.rows import MISSING
 from node.learning.data.summary import summarize
 from node.learning.data.table import read_rows, read_table
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
-from node.ml.ports import LearnerError
 from node.tables import TableError, file_source
 from node.tables.value_labels import is_nonresponse
 from tests.tools.coded_rows import LOGISTIC

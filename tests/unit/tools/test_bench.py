@@ -11,10 +11,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from node.app.practice.processes import ClusterError
 from node.base.types import Digest, OrgId
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.ledger.contracts.training import Phase, TrainingRound
-from node.local.processes import ClusterError
 from tests.tools.bench.averaging import BARE_ROUNDS, ROUNDS, VALUES
 from tests.tools.bench.bare import _chunks
 from tests.tools.bench.command import _run

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from node.authoring.files.job_proposal import JobProposal
+from node.app.authoring.files.job_proposal import JobProposal
 from node.base.codec import encode
 from node.ledger.contracts.training import Aggregation, JobOptions, JobTerms
 from node.ledger.protocol import LATEST

@@ -7,12 +7,12 @@ from itertools import islice
 import pytest
 
 from node.app.folder.settings import Folder
+from node.app.practice.processes import ProcessCluster
 from node.base.crypto import digest
 from node.base.types import Digest, Height, OrgId
 from node.edge.storage import SqliteStore
 from node.ledger.contracts.sharing import Register
 from node.ledger.genesis import genesis_writes
-from node.local.processes import ProcessCluster
 from tests.tools import ROOT
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.soak.checks import acknowledged_once, memory_flat, nothing_leaks, nothing_left, same_end, stopped_well

@@ -10,7 +10,7 @@ from starlette.responses import Response
 from structlog.testing import capture_logs
 
 from node.api.http.methods import REPLY_S, http_method, is_read
-from node.operations.table import http_methods
+from node.app.operations.table import http_methods
 from node.web.api import calls as module
 from node.web.api.calls import USER_CALLS_MAX, Calls, Change, Running, UnknownCall
 from node.web.permissions import User

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from node.app.authoring.files.rules.rulesfile import read_rules
+from node.app.authoring.files.rules.templates import TEMPLATES, template_text
 from node.app.daemon.queries.contracts import rules_to_json
-from node.authoring.files.rules.rulesfile import read_rules
-from node.authoring.files.rules.templates import TEMPLATES, template_text
 from node.ledger.contracts.rules import Date, Line, Outcome
 from node.web.contract_text import contract_text
 from node.web.staging import staged_text

@@ -21,9 +21,9 @@ from node.app.folder.formats import require_supported_formats
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.base.atomic_files import atomic_write
 from node.base.machine import sync_file
+from node.edge.rpc.actor import caller
 from node.edge.storage import FileDamaged, SqliteReader
 from node.edge.storage.files import sync_folder
-from node.operator.actor import caller
 
 PASSES_MAX: Final = 10
 Progress = Callable[[int], None]

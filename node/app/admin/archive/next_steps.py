@@ -14,7 +14,7 @@ from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.users import Users
-from node.common.timestamps import iso
+from node.app.text.timestamps import iso
 from node.core.permits import Kind
 from node.edge.storage import StoreError
 from node.ledger.apply import members_at_head

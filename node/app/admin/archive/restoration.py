@@ -21,10 +21,10 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.backups import key_files, record_backup
 from node.app.folder.live import mark_restored
 from node.app.folder.settings import Folder, read_settings
-from node.common.timestamps import iso
+from node.app.text.timestamps import iso
+from node.edge.rpc.actor import caller
 from node.edge.storage import make_private_folder
 from node.edge.storage.files import FOLDER_MODE, sync_folder
-from node.operator.actor import caller
 
 STAGING: Final = ".restoring"
 _IGNORED: Final = frozenset({STAGING, "lost+found"})

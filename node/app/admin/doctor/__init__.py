@@ -8,6 +8,6 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.gather import gather
 from node.app.admin.doctor.registry import examine
 from node.app.admin.doctor.snapshot import Snapshot
-from node.common.units import counted
+from node.app.text.units import counted
 
 __all__ = ["Finding", "Severity", "Snapshot", "counted", "examine", "gather"]

@@ -7,8 +7,8 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import BackupInfo, Snapshot
 from node.app.folder.backups import read_last_backup
 from node.app.folder.settings import FOLDER_TAG, Folder, Settings
-from node.common.timestamps import DAY_MS
-from node.common.units import counted
+from node.app.text.timestamps import DAY_MS
+from node.app.text.units import counted
 
 
 def read_backups(folder: Folder, settings: Settings) -> BackupInfo:

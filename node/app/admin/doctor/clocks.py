@@ -5,8 +5,8 @@ from statistics import median_high, median_low
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
-from node.common.timestamps import iso
-from node.common.units import counted
+from node.app.text.timestamps import iso
+from node.app.text.units import counted
 
 CLOCK_MS_OFF = 1_000
 OWN_CLOCK_ADVICE = "first synchronize this machine's clock: see area 'clocks'"

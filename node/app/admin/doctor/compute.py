@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
-from node.common.units import counted, format_mb
+from node.app.text.units import counted, format_mb
 
 
 def compute(snapshot: Snapshot) -> Iterator[Finding]:

@@ -9,8 +9,8 @@ from pydantic import TypeAdapter
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import DeviceInfo, Snapshot
 from node.app.folder.settings import Settings
-from node.ml.devices import DeviceReport
-from node.operator import OperatorClient, OperatorError
+from node.base.ml.devices import DeviceReport
+from node.edge.rpc import OperatorClient, OperatorError
 
 _MANUAL = "see docs/distributed-training.md#test-your-gpus"
 

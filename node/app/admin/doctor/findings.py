@@ -6,8 +6,8 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.network import rotation_advice
 from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
-from node.common.timestamps import DAY_MS
-from node.common.units import counted
+from node.app.text.timestamps import DAY_MS
+from node.app.text.units import counted
 
 FREE_BYTES_LOW = 2 << 30
 FREE_BYTES_MIN = 200 << 20

@@ -36,12 +36,13 @@ from node.app.folder.formats import newer_files
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings
 from node.app.folder.stored_keys import has_keys_of, read_stored_keys
 from node.app.folder.voting import read_confirmed_ms
+from node.app.text.timestamps import DAY_MS
+from node.app.text.versions import installed_cel_version
 from node.base.machine import sync_file
 from node.base.ownership import whose
 from node.base.threads import run_in_thread
 from node.base.types import Card, CardBody, Genesis, Height, OrgId
-from node.common.timestamps import DAY_MS
-from node.common.versions import installed_cel_version
+from node.edge.rpc import DaemonUnreachable, OperatorClient, OperatorError
 from node.edge.storage import FileError, SqliteReader, StoreError, is_exposed, read_card, read_genesis
 from node.edge.storage.identity import EVERY_INTERFACE
 from node.edge.storage.keys import KEYS_FOLDER
@@ -51,7 +52,6 @@ from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import View, view
 from node.ledger.errors import LedgerError
 from node.ledger.genesis import verify_genesis
-from node.operator import DaemonUnreachable, OperatorClient, OperatorError
 
 DIAL_TIMEOUT_S = 3.0
 PROBES = 5

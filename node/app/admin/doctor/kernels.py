@@ -7,13 +7,13 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from node.ml.kernels.selection import Selection
+    from node.base.ml.kernels.selection import Selection
 
 
 def kernels(_snapshot: Snapshot) -> Iterator[Finding]:
     """The loops that a daemon of this installation selects when it starts."""
     # Imported here, because it loads NumPy.
-    from node.ml.kernels.selection import SELECTED
+    from node.base.ml.kernels.selection import SELECTED
 
     yield describe_loops(SELECTED)
 

@@ -7,7 +7,7 @@ from node.app.admin.doctor.clocks import OWN_CLOCK_ADVICE, rejects_proposals
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
-from node.common.units import counted
+from node.app.text.units import counted
 
 CLOCK_FAULT = "off this member's clock"
 """The end of the reason for rejecting a proposal's time."""

@@ -12,10 +12,10 @@ from node.app.daemon.members import LedgerMembers
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
+from node.app.text.units import counted
 from node.base.addresses import is_address
 from node.base.codec import DecodeError
 from node.base.ports import LinkError
-from node.common.units import counted
 from node.edge.storage import FileError, SqliteReader, StoreError, read_genesis
 from node.edge.transport import ProxyDenied, ProxyLoginFailed, ProxyUnreachable, Router, host_of
 from node.engine.duties import links_needed

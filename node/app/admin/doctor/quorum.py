@@ -6,8 +6,8 @@ from node.app.admin.daemon_status import ConsensusInfo, DaemonInfo
 from node.app.admin.doctor.clocks import OWN_CLOCK_ADVICE, own_clock_behind_ms, rejects_proposals
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
-from node.common.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
-from node.common.units import counted
+from node.app.text.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
+from node.app.text.units import counted
 
 ROUNDS_USUAL = 1
 """One extra round is normal when its proposer is offline; more indicate a fault."""

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from node.app.admin.daemon_status import PeerInfo
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
-from node.common.units import counted
+from node.app.text.units import counted
 from node.ledger.protocol import LATEST, RELEASES
 
 SECURITY_RELEASE = "0.7.0"

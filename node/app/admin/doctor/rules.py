@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import RuleMistake, Snapshot
+from node.app.authoring.files.rules.mistakes import UNKNOWN_MEMBER, mistakes_in
 from node.app.consent.lifecycle.rule_preview import known_labels, known_members
-from node.authoring.files.rules.mistakes import UNKNOWN_MEMBER, mistakes_in
 from node.base.types import Height, OrgId
 from node.ledger.contracts import rules
 from node.ledger.contracts.contract import view

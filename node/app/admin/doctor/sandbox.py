@@ -11,9 +11,9 @@ from pathlib import Path
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
-from node.operator import OperatorClient, OperatorError
-from node.programs.sandbox import FALLBACK, sandbox_failure
-from node.programs.sandbox_failure import SandboxFailure
+from node.base.sandbox.sandbox import FALLBACK, sandbox_failure
+from node.base.sandbox.sandbox_failure import SandboxFailure
+from node.edge.rpc import OperatorClient, OperatorError
 
 
 async def probe_sandbox(root: Path, *, ask_daemon: bool) -> tuple[SandboxFailure | None, bool]:

@@ -9,8 +9,8 @@ from node.app.admin.doctor.finding import Finding
 from node.app.consent.datasets.lost_data import LostData
 from node.app.daemon.queries.grants import Exposure
 from node.app.folder.oidc_settings import Oidc
+from node.base.ml.devices import DeviceReport
 from node.ledger.protocol import LATEST
-from node.ml.devices import DeviceReport
 
 
 @dataclass(frozen=True, slots=True)

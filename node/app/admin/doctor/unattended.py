@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
-from node.common.timestamps import iso
+from node.app.text.timestamps import iso
 from node.core.consensus.dates import GAP_DAYS_MAX, needs_confirmation
 
 

@@ -23,10 +23,10 @@ from node.app.admin.integrity.stores import STATE_ERRORS, Part, Stores
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of
 from node.base.threads import run_in_thread
+from node.edge.rpc import shapes
 from node.edge.storage import KeyName, MemberKeys
 from node.edge.storage.keys import key_path
 from node.engine.capability import Capability
-from node.operator import shapes
 
 log = structlog.get_logger()
 

@@ -13,6 +13,7 @@ from node.app.consent.lifecycle.retirement import NAME_DIGITS, RetiredChain
 from node.app.consent.lifecycle.stored_approvals import end_work
 from node.app.consent.lifecycle.time_reset import end_expired
 from node.app.folder.settings import Folder
+from node.app.text.timestamps import DAY_MS, iso
 from node.base.crypto import verify
 from node.base.ports import NewBase, Signer, Writes
 from node.base.types import (
@@ -28,7 +29,6 @@ from node.base.types import (
     predecessor_of,
     vote_signing_bytes,
 )
-from node.common.timestamps import DAY_MS, iso
 from node.core.consensus import height_of
 from node.edge.storage import (
     FileMissing,

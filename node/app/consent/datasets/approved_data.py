@@ -39,6 +39,7 @@ from node.app.folder.commitments import (
 from node.app.folder.selections import SelectedDataSet, Selection, require_unchanged
 from node.app.folder.settings import Folder
 from node.base.machine import memory_file, seal_memory_file
+from node.base.ml.ports import LearnerError
 from node.base.ports import Entropy, StateReader
 from node.base.read_hints import zeroed_counts
 from node.base.table_formats import TABLE_KINDS
@@ -53,7 +54,6 @@ from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView, why_not_used
 from node.ledger.system import later_ms
-from node.ml.ports import LearnerError
 
 OPEN_BYTES_MAX = 2 << 30
 """The maximum size of a data set that is decrypted to memory for a job."""

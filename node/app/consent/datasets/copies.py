@@ -9,11 +9,11 @@ from collections.abc import Collection, Iterable
 from functools import lru_cache
 from pathlib import Path
 
+from node.base.sandbox.data_digests import data_digest
+from node.base.sandbox.data_folder import scan
+from node.base.sandbox.extra_files import digest_of
 from node.base.types import Digest
 from node.edge.vault.originals import Identity
-from node.programs.data_digests import data_digest
-from node.programs.data_folder import scan
-from node.programs.extra_files import digest_of
 
 DIGESTS_CACHED_MAX = 64
 

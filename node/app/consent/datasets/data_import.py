@@ -24,10 +24,10 @@ from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
 from node.base.messages import Message, edited
 from node.base.table_formats import plain_suffix, table_stem
+from node.edge.rpc import DaemonRefused
+from node.edge.rpc.actor import caller
 from node.edge.vault import DuplicateVersion, SourceRefused, Vault, open_source
 from node.edge.vault.sources import kind_by_name, unparsed_source
-from node.operator import DaemonRefused
-from node.operator.actor import caller
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from node.app.text.column_types import schema_type
 from node.base.spellings import match_names
 from node.base.types import Digest, OrgId
-from node.common.column_types import schema_type
 from node.core.permits.lineage import Ancestor, Lineage
 from node.edge.vault import Column
 from node.ledger.contracts import schemas, sharing

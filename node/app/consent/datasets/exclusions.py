@@ -17,15 +17,15 @@ from node.app.folder.commitments import file_commitment, folder_commitment
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.limits import GROUP_IDS
+from node.base.ml.ports import LearnerError
 from node.base.read_hints import ZEROED
+from node.base.sandbox.data_folder import DataFolderError
 from node.base.types import Digest, OrgId
 from node.core.permits.status import any_of
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.exclusions import Filtered
 from node.edge.vault.originals import Identity
 from node.edge.vault.traces import Trace
-from node.ml.ports import LearnerError
-from node.programs.data_folder import DataFolderError
 
 _Known = TypeVar("_Known", bound=Version | Trace)
 

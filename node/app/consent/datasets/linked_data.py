@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import BinaryIO
 
+from node.analytics.linkage.messages import KEY_COLUMN, Build, Built
 from node.app.consent.datasets.deriving import ancestors_of, locked, require_derivable
 from node.app.consent.datasets.lineage import lineage_of, record_sources, record_version
 from node.app.consent.entries.linkages import Choices, choices_of, name_of
@@ -25,7 +26,6 @@ from node.edge.vault import Column, Content, DuplicateVersion, SourceRefused, St
 from node.edge.vault.derivations import KeyMap
 from node.edge.vault.records import Records
 from node.ledger.contracts.linkages import IdKind, Terms
-from node.linkage.messages import KEY_COLUMN, Build, Built
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,8 +14,8 @@ from typing import Final
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.folder.audit_trail import AuditTrail, day_of
 from node.app.folder.settings import Folder
+from node.app.text.units import counted
 from node.base.types import Digest
-from node.common.units import counted
 from node.edge.vault import Vault, VersionDamaged
 from node.edge.vault.exclusions import Exclusions
 from node.ledger.contracts.sharing import DataSet

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from node.base.extras import optional_imports
-from node.ml.ports import LearnerError
+from node.base.ml.ports import LearnerError
 
 with optional_imports("fcntl"):
     import fcntl

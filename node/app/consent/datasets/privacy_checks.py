@@ -7,6 +7,8 @@ from typing import BinaryIO
 
 from node.app.consent.datasets.copies import entries_of, find_copy
 from node.app.consent.datasets.exclusions import identities_of
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.data_folder import DataFolderError, scan
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
 from node.edge.vault.traces import Trace
@@ -15,8 +17,6 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_unit
 from node.learning.spec.settings import Privacy
 from node.ledger.contracts.training import JobView
-from node.ml.ports import LearnerError
-from node.programs.data_folder import DataFolderError, scan
 
 CHUNK_BYTES = 1 << 20
 

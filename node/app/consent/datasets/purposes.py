@@ -6,8 +6,8 @@ They come from the journal and the vault, because a quorum could forge the ledge
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import latest_record
+from node.app.text.purposes import SourcePurpose
 from node.base.types import OrgId
-from node.common.purposes import SourcePurpose
 from node.edge.vault import Version
 
 

@@ -6,10 +6,10 @@ from itertools import islice
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest
+from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.registry import CONTRACTS
-from node.operator import OperatorRefusal
 
 MATCHES_MAX = 10
 """Enough to tell the user that several ids match."""

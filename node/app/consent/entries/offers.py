@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from node.app.consent.entries.shown import Shown
+from node.app.text.units import format_amount
 from node.base.codec import decode, encode
 from node.base.types import Digest, OrgId
-from node.common.units import format_amount
 from node.core.permits import Journal, Kind, Name, Permit, Refusal
 from node.ledger.contracts import resources
 from node.ledger.contracts.contract import View, view

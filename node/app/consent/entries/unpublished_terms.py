@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 
 from node.base.codec import encode
+from node.edge.rpc import OperatorRefusal
 from node.ledger import protocol
 from node.ledger.audit import payload_of
 from node.ledger.contracts import access
@@ -12,7 +13,6 @@ from node.ledger.contracts.access.validation import validate_terms
 from node.ledger.contracts.contract import Rejected, view
 from node.ledger.state import Readable
 from node.ledger.system import head
-from node.operator import OperatorRefusal
 
 _DECIDED: ContextVar[access.GrantOnTerms | None] = ContextVar("decided", default=None)
 

@@ -24,13 +24,13 @@ from node.app.folder.settings import Folder
 from node.base.ports import Clock
 from node.base.types import OrgId, Signature, Transaction, TransactionBody
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop, gate
+from node.edge.rpc import OperatorRefusal
 from node.engine.loop import SubmissionRefused
 from node.ledger.audit import payload_of
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.overlay import Overlay
 from node.ledger.system import later_ms
-from node.operator import OperatorRefusal
 
 
 @dataclass(frozen=True, slots=True)

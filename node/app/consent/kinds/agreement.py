@@ -8,17 +8,17 @@ from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.interface import ON_LEDGER, PermitKind
 from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack, Target, titled
 from node.app.folder.first_approvals import Decision
+from node.app.text.agreement_text import scope_rows_of
+from node.app.text.timestamps import until_text
 from node.base.codec import decode, encode
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
-from node.common.agreement_text import scope_rows_of
-from node.common.timestamps import until_text
 from node.core.permits import Entry, Kind, Name, Permit, Stop
+from node.edge.rpc import LISTED_MAX
 from node.ledger.contracts import agreements
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
 from node.ledger.system import head
-from node.operator import LISTED_MAX
 
 
 class Agreement(PermitKind):

@@ -14,10 +14,10 @@ from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.interface import ON_LEDGER, PermitKind
 from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack, Target, nothing, titled
 from node.app.folder.first_approvals import Decision
+from node.app.text.grant_text import terms_document, terms_rows
 from node.base.codec import decode, encode
 from node.base.messages import Message
 from node.base.types import Digest, OrgId, data_owner
-from node.common.grant_text import terms_document, terms_rows
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view

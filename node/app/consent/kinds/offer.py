@@ -6,9 +6,9 @@ from node.app.consent.entries.offers import amount_text, current_terms, offer_na
 from node.app.consent.entries.shown import Shown
 from node.app.consent.kinds.interface import Unilateral
 from node.app.consent.kinds.method import Call, Method, Publishes, Row, TakesBack, nothing
+from node.app.text.units import format_duration
 from node.base.codec import decode
 from node.base.types import Digest
-from node.common.units import format_duration
 from node.core.permits import Entry, Permit, Stop
 from node.ledger.contracts import resources
 from node.ledger.contracts.resources import Amount

@@ -8,9 +8,9 @@ from node.app.consent.entries.shown import RuleOptions, Shown
 from node.app.consent.entries.stops import family_names, new_stops
 from node.app.consent.kinds.interface import ON_LEDGER, Local, Unilateral
 from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack
+from node.app.text.timestamps import iso
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height
-from node.common.timestamps import iso
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
 from node.ledger.contracts import rules, sharing
 from node.ledger.contracts.access.rule_decisions import data_facts

@@ -21,10 +21,11 @@ from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.folder.audit_trail import call_ref
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
+from node.app.text.timestamps import until_text
 from node.base.crypto import digest
+from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
-from node.common.timestamps import until_text
 from node.core.permits import Kind, Name
 from node.learning.spec.job import JobSpec
 from node.ledger.audit import payload_of
@@ -32,7 +33,6 @@ from node.ledger.contracts import access, agreements, linkages, sharing, studies
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
-from node.ml.ports import LearnerError
 
 Fields = dict[str, Any]
 

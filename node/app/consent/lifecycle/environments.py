@@ -9,11 +9,11 @@ from node.app.consent.entries.approvals import find_options, options_of
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder, read_settings
 from node.base.messages import Message
+from node.base.sandbox.environments import ENVIRONMENT_VARIABLE, Environment, UnusableEnvironment
+from node.base.sandbox.pins import version_warnings
+from node.base.sandbox.requirements import OWN_PACKAGES, RequirementError, require_installed
 from node.base.types import Digest
 from node.core.permits import Kind
-from node.programs.environments import ENVIRONMENT_VARIABLE, Environment, UnusableEnvironment
-from node.programs.pins import version_warnings
-from node.programs.requirements import OWN_PACKAGES, RequirementError, require_installed
 
 
 class JobEnvironments:

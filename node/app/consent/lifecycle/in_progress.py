@@ -8,7 +8,7 @@ from typing import Final
 from node.app.consent.lifecycle.store import JournalFile
 from node.base.messages import Message
 from node.core.permits import Journal, Kind, Name, Permit, Stop
-from node.operator import OperatorRefusal
+from node.edge.rpc import OperatorRefusal
 
 OVERTAKEN: Final = Message.of(
     "nothing was approved, because it was refused or stopped while the approval was in progress; to see why: "

@@ -32,13 +32,13 @@ from node.app.folder.settings import Folder
 from node.app.folder.study_choices import choices_name
 from node.base.codec import encode
 from node.base.documents import read_object
+from node.base.ml.ports import LearnerError
 from node.base.read_hints import LEGACY_LAYOUT, LEGACY_MATCHING
 from node.base.types import Digest
 from node.core.permits import Entry, Kind, Name, Permit, Stop
 from node.core.permits.journal import FINISHED
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
-from node.ml.ports import LearnerError
 
 _RECORD: Final = re.compile(r"([0-9a-f]{64})(-[0-9a-f]{64})?")
 

@@ -6,6 +6,7 @@ from functools import cached_property
 from itertools import islice
 from typing import Final
 
+from node.app.authoring.files.rules.mistakes import named_purposes, warnings_about
 from node.app.consent.entries.access_rules import (
     admits,
     allows_version,
@@ -16,11 +17,11 @@ from node.app.consent.entries.access_rules import (
 )
 from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.consent.entries.shown import Shown, id_in
-from node.authoring.files.rules.mistakes import named_purposes, warnings_about
 from node.base.codec import decode
 from node.base.messages import Message
 from node.base.types import ZERO_DIGEST, Digest, Height, OrgId
 from node.core.permits import Kind, Name, Permit, gate
+from node.edge.rpc.contract_shapes import ContractDecision
 from node.ledger.contracts import access, agreements, membership, rules, sharing
 from node.ledger.contracts.access.rule_decisions import data_facts, request_facts, version_facts
 from node.ledger.contracts.access.validation import why_not_covered
@@ -28,7 +29,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules.types import REPLACING_SINCE
 from node.ledger.state import Readable
 from node.ledger.system import head
-from node.operator.contract_shapes import ContractDecision
 
 ROWS_MAX: Final = 1_000
 """How many combinations of data set, member and purpose are evaluated."""

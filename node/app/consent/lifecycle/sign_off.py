@@ -13,9 +13,9 @@ from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.first_approvals import SERVER, Decision, FirstApproval, FirstApprovals, Proposers
 from node.app.folder.settings import Folder
 from node.app.folder.users import OWNER, Users
-from node.operator import AWAITS_SECOND, OperatorRefusal, Outcome
-from node.operator.actor import Actor, caller
-from node.operator.remarks import REMARKS
+from node.edge.rpc import AWAITS_SECOND, OperatorRefusal, Outcome
+from node.edge.rpc.actor import Actor, caller
+from node.edge.rpc.remarks import REMARKS
 
 WAITING: Final = "Waiting for a second approver"
 WAITING_MAX: Final = 1_000

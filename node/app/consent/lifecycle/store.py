@@ -21,10 +21,10 @@ from node.app.folder.settings import FOLDER_TAG, Folder
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import digest
 from node.core.permits import Entry, Journal, Kind, Permit, Release, Stop
+from node.edge.rpc.actor import ACTOR
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.formats import check_tag
 from node.edge.storage.structure import verify_structure
-from node.operator.actor import ACTOR
 
 LOCK_WAIT_S: Final = 30.0
 TICK_NS: Final = 20_000_000

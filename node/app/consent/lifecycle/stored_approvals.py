@@ -24,6 +24,7 @@ from node.app.folder.commitments import FileCommitment
 from node.app.folder.selections import Selection, fingerprint_of, given_hints, require_unchanged
 from node.app.folder.settings import Folder
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.read_hints import as_options
 from node.base.types import Digest, OrgId
 from node.core.permits import Entry, Journal, Kind, Name, Output, Permit, Release, Stop, Use, gate
@@ -32,7 +33,6 @@ from node.core.permits.status import USABLE
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
 from node.ledger.protocol import FIRST
-from node.ml.ports import LearnerError
 
 Completion = Callable[[Journal, Permit], list[Entry]]
 """Gives the entries to write for an approval's permit, within the journal's transaction. It may refuse."""

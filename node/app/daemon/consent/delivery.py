@@ -16,10 +16,10 @@ from node.app.daemon.transactions import Transactions
 from node.app.folder.live import copy_notice
 from node.base.ports import Clock
 from node.base.types import Digest
+from node.edge.rpc import PENDING, OperatorRefusal, Outcome
 from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
 from node.engine.submitter import VALID_MS
-from node.operator import PENDING, OperatorRefusal, Outcome
 
 POLL_S: Final = 1.0
 RETRY_S: Final = 5.0

@@ -28,21 +28,21 @@ from node.app.daemon.queries.contracts import read_contract, read_contracts
 from node.app.daemon.queries.grants import read_grants
 from node.app.daemon.queries.sharing import read_sharing
 from node.app.daemon.queries.tasks import read_tasks
+from node.app.text.grant_text import terms_document
 from node.base.codec import decode, encode
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner, is_org_id
-from node.common.grant_text import terms_document
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, gate
 from node.core.permits.status import USABLE
+from node.edge.rpc import LISTED_MAX, data_shapes, topics
+from node.edge.rpc.compute_shapes import LedgerTask
+from node.edge.rpc.study_shapes import QuerySummary, StudySummary
 from node.edge.storage import FileSealer, MemberKeys
 from node.engine.capability import Capability
 from node.ledger.contracts import access, sharing, tasks
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
-from node.operator import LISTED_MAX, data_shapes, topics
-from node.operator.compute_shapes import LedgerTask
-from node.operator.study_shapes import QuerySummary, StudySummary
 
 
 class ConsentReport(Capability):

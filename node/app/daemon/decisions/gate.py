@@ -21,12 +21,12 @@ from node.app.daemon.transactions import Transactions
 from node.app.folder.first_approvals import Decision, FirstApproval
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.edge.rpc import OperatorRefusal, Outcome
+from node.edge.rpc.actor import caller
 from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
-from node.operator import OperatorRefusal, Outcome
-from node.operator.actor import caller
 
 APPROVAL_WAIT_S = 60.0
 

@@ -8,8 +8,8 @@ from node.app.daemon.applicants import Applicant
 from node.app.folder.settings import Folder
 from node.base.ports import StateReader
 from node.base.types import Digest
-from node.operator.shapes import Status
-from node.operator.study_shapes import StudySummary
+from node.edge.rpc.shapes import Status
+from node.edge.rpc.study_shapes import StudySummary
 
 
 @dataclass(frozen=True, slots=True)

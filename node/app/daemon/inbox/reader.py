@@ -14,16 +14,16 @@ from node.app.daemon.applicants import Applicants
 from node.app.daemon.inbox.context import Context
 from node.app.daemon.inbox.sources import SOURCES
 from node.app.folder.settings import Folder
+from node.app.text.timestamps import now_ms
 from node.base.messages import Message
 from node.base.types import OrgId
-from node.common.timestamps import now_ms
 from node.core.permits import Journal
+from node.edge.rpc import LISTED_MAX
+from node.edge.rpc.inbox_shapes import InboxEntry
+from node.edge.rpc.shapes import Status
+from node.edge.rpc.study_shapes import StudySummary
 from node.engine.tasks import TaskStore
 from node.ledger.contracts.contract import Rejected
-from node.operator import LISTED_MAX
-from node.operator.inbox_shapes import InboxEntry
-from node.operator.shapes import Status
-from node.operator.study_shapes import StudySummary
 
 FACT_CHARACTERS_MAX: Final = 1_000
 SECOND_APPROVAL: Final = "second-approval"

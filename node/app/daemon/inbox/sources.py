@@ -14,8 +14,8 @@ from node.app.daemon.applicants import not_admitted
 from node.app.daemon.inbox.context import Context
 from node.app.daemon.queries.membership import read_membership
 from node.app.tasks.submissions import Submissions
+from node.app.text.open_studies import needing_no_decision
 from node.base.messages import Message
-from node.common.open_studies import needing_no_decision
 from node.core.permits import Kind, Name
 
 _NETWORK_CHANGE: Final = "A change to the network waits for your decision"

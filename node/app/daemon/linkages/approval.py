@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
+from node.analytics.linkage.messages import IdSummary
 from node.app.consent.datasets.linked_data import last_linkage
 from node.app.consent.entries.linkages import (
     Choices,
@@ -37,14 +38,13 @@ from node.base.messages import Message
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Journal, Permit
 from node.core.permits.journal import FINISHED
+from node.edge.rpc import OperatorRefusal, Outcome
+from node.edge.rpc.linkage_shapes import LinkageReview
 from node.ledger import protocol
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import linkages
 from node.ledger.contracts.linkages import Linkage, Terms
 from node.ledger.system import head
-from node.linkage.messages import IdSummary
-from node.operator import OperatorRefusal, Outcome
-from node.operator.linkage_shapes import LinkageReview
 
 _NOT_PROPOSED: Final = Digest(bytes(32))
 """Stands for the id of terms that are not on the ledger yet."""

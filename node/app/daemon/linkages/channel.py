@@ -9,6 +9,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
+from node.analytics.linkage.messages import IDS_MAX, MESSAGE_BYTES_MAX
 from node.app.consent.entries import pins
 from node.app.consent.lifecycle.store import JournalFile
 from node.base.codec import DecodeError, decode, encode
@@ -20,7 +21,6 @@ from node.engine.exchange import Fetcher
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.linkages import Terms
-from node.linkage.messages import IDS_MAX, MESSAGE_BYTES_MAX
 
 NONCE_BYTES: Final = 32
 OVERHEAD_BYTES_MAX: Final = 1_024

@@ -9,6 +9,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import BinaryIO, Final
 
+from node.analytics.linkage.client import LinkageWorker
+from node.analytics.linkage.errors import LinkageError
+from node.analytics.linkage.messages import Build, IdSummary, IdTable
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.datasets.derived_schemas import SourceSchemas
 from node.app.consent.datasets.lineage import lineage_of
@@ -24,6 +27,7 @@ from node.app.folder.vaults import registration
 from node.base.codec import encode
 from node.base.machine import memory_file
 from node.base.ports import StateReader
+from node.base.sandbox.extra_files import digest_of
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.core.permits import Output, Refusal
@@ -31,10 +35,6 @@ from node.core.permits.egress import allows_linkage
 from node.edge.vault import Busy, Vault, Version
 from node.ledger.contracts import schemas, sharing
 from node.ledger.contracts.linkages import Purpose, Terms
-from node.linkage.client import LinkageWorker
-from node.linkage.errors import LinkageError
-from node.linkage.messages import Build, IdSummary, IdTable
-from node.programs.extra_files import digest_of
 
 BUSY_PAUSE_S: Final = 1.0
 REGISTER_WAIT_S: Final = 60.0

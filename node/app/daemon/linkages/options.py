@@ -5,11 +5,11 @@ from typing import Annotated, Any, Literal, TypeVar
 
 from pydantic import BaseModel, Field, ValidationError
 
+from node.analytics.linkage.messages import QUOTA_MAX
 from node.base.read_hints import REDCAP_CHOICES
 from node.base.types import OrgId, is_data_name
+from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts.linkages import IdField, IdKind, Purpose, Terms, why_not_terms
-from node.linkage.messages import QUOTA_MAX
-from node.operator import OperatorRefusal
 
 Model = TypeVar("Model", bound=BaseModel)
 

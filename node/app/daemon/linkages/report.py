@@ -21,13 +21,13 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.core.permits import Journal, Permit
 from node.core.permits.journal import FINISHED
+from node.edge.rpc import LISTED_MAX, OperatorRefusal, topics
+from node.edge.rpc import linkage_shapes as shapes
 from node.engine.capability import Capability
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import linkages
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.linkages import Linkage, State
-from node.operator import LISTED_MAX, OperatorRefusal, topics
-from node.operator import linkage_shapes as shapes
 
 
 @dataclass(frozen=True, slots=True)

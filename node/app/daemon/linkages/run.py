@@ -19,6 +19,8 @@ from typing import Final
 
 import structlog
 
+from node.analytics.linkage.client import LinkageWorker
+from node.analytics.linkage.errors import LinkageError, PeerError
 from node.app.consent.datasets.linkage_results import LinkageResults, Matches, Result, ResultLost
 from node.app.consent.entries.linkages import choices_of, ids_tested
 from node.app.consent.entries.shown import id_in
@@ -31,12 +33,10 @@ from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Output, Permit, Stop
 from node.core.permits.slots import LinkageSlot
+from node.edge.rpc import OperatorRefusal
+from node.edge.rpc.linkage_shapes import LinkageState
 from node.engine.containment import contain_errors
 from node.ledger.contracts.linkages import Terms
-from node.linkage.client import LinkageWorker
-from node.linkage.errors import LinkageError, PeerError
-from node.operator import OperatorRefusal
-from node.operator.linkage_shapes import LinkageState
 
 ATTEMPTS_MAX: Final = 10
 """Bounds the work and the journal entries that a peer can cause by abandoning attempts."""

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node.app.consent.entries.deadlines import Deadline
-from node.common.timestamps import DAY_MS
+from node.app.text.timestamps import DAY_MS
 
 ANNOUNCED_MS: Final = 30 * DAY_MS
 """How long before a deadline its notice appears."""

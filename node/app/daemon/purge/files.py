@@ -14,11 +14,11 @@ from typing import Final
 
 from node.app.folder.program_files import job_logs, shared_store
 from node.app.folder.settings import Folder
+from node.base.sandbox.output_folder import OutputFolder
 from node.base.types import Digest
+from node.edge.rpc.purge_shapes import PurgedPath
 from node.edge.storage.files import sync_folder
 from node.engine.training.starts import STARTS
-from node.operator.purge_shapes import PurgedPath
-from node.programs.output_folder import OutputFolder
 
 _STEM: Final = re.compile(r"(?:job-)?([0-9a-f]{64}|[0-9a-f]{16})(?:[.-]|$)")
 _MODELS: Final = "models, results and metrics"

@@ -23,10 +23,12 @@ from node.app.daemon.purge.scope import Scope, expired_scope, expired_stems, sco
 from node.app.daemon.purge.task_files import delete_task_files, task_files
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
+from node.app.text.keep_until import day_before
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
-from node.common.keep_until import day_before
+from node.edge.rpc import LISTED_MAX, OperatorRefusal
+from node.edge.rpc.purge_shapes import Purge, PurgedPath
 from node.engine.capability import Capability
 from node.engine.tasks import TaskStore
 from node.engine.training.results import Results
@@ -35,8 +37,6 @@ from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
 from node.ledger.system import head
-from node.operator import LISTED_MAX, OperatorRefusal
-from node.operator.purge_shapes import Purge, PurgedPath
 
 SWEEP_AFTER_S: Final = 60.0
 """A write that began before a purge cannot be cancelled, so the daemon looks for its files once more."""

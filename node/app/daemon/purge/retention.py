@@ -17,19 +17,19 @@ from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.purge.countdown import LEAP_MS, Countdown
 from node.app.daemon.purge.purger import Purger
 from node.app.folder.settings import Folder
+from node.app.text.keep_until import day_before
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest
-from node.common.keep_until import day_before
 from node.core.permits import Kind, Name
+from node.edge.rpc import LISTED_MAX, OperatorRefusal
+from node.edge.rpc.purge_shapes import PurgeNotice
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.files import make_private_folder
 from node.engine.capability import Capability
 from node.ledger.contracts import training
 from node.ledger.system import head
-from node.operator import LISTED_MAX, OperatorRefusal
-from node.operator.purge_shapes import PurgeNotice
 
 CHECK_S: Final = 60.0
 _WHY: Final = "the job's keep_until has passed"

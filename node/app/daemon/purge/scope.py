@@ -15,6 +15,7 @@ from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name
 from node.core.permits.slots import FilesSlot, PinSlot
+from node.edge.rpc import OperatorRefusal
 from node.engine.training.short_ids import SHORT_ID_DIGITS, owns_files, twin_of
 from node.engine.training.starts import start_digest
 from node.ledger.contracts import studies, training
@@ -22,7 +23,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.studies.store import ancestors
 from node.ledger.contracts.training import JobState, JobView
-from node.operator import OperatorRefusal
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 A query takes the committed state and the caller's arguments, and returns what the command prints with `--json`. Queries
 share the event loop with consensus, so they must bound how many entries they read. Add new ones to `QUERIES`, and to
-`node.operator.topics` to give clients a typed result.
+`node.edge.rpc.topics` to give clients a typed result.
 """
 
 import inspect
@@ -20,8 +20,8 @@ from node.app.daemon.queries.schemas import read_schema, read_schemas
 from node.app.daemon.queries.sharing import read_sharing
 from node.app.daemon.queries.tasks import read_basis, read_resources, read_tasks
 from node.base.ports import StateReader
+from node.edge.rpc import OperatorRefusal, topics
 from node.ledger import protocol
-from node.operator import OperatorRefusal, topics
 
 Query = Callable[..., Any]
 """Called as `query(state, **arguments)`. Raises `OperatorRefusal` if the requested entry does not exist."""

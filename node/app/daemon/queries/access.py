@@ -4,16 +4,16 @@ from collections.abc import Iterator
 from itertools import islice
 
 from node.app.consent.entries.ids import resolve_id
+from node.app.text.grant_text import terms_document
+from node.app.text.timestamps import iso, now_ms
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner
-from node.common.grant_text import terms_document
-from node.common.timestamps import iso, now_ms
+from node.edge.rpc import LISTED_MAX, data_shapes
 from node.ledger.contracts import access
 from node.ledger.contracts.access import Request, State, grant_refusal, store
 from node.ledger.contracts.contract import View, view
 from node.ledger.messages import refusal_message
-from node.operator import LISTED_MAX, data_shapes
 
 _OPEN = (State.WAITING, State.GRANTED)
 """The ledger limits the number of open requests. Closed ones can be made without limit, by asking and cancelling."""

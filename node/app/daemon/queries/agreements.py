@@ -1,15 +1,15 @@
 """Reads agreements: their terms, who signed them, and whether they are in force now."""
 
 from node.app.consent.entries.ids import resolve_id
+from node.app.text.agreement_text import limited_versions
+from node.app.text.timestamps import iso, now_ms, until_text
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest
-from node.common.agreement_text import limited_versions
-from node.common.timestamps import iso, now_ms, until_text
+from node.edge.rpc import LISTED_MAX, data_shapes
 from node.ledger.contracts import agreements
 from node.ledger.contracts.agreements import Agreement, why_not_in_force
 from node.ledger.contracts.contract import view
-from node.operator import LISTED_MAX, data_shapes
 
 IN_FORCE = "in force"
 

@@ -5,11 +5,11 @@ from typing import Any
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Height
+from node.edge.rpc import LISTED_MAX, OperatorRefusal
 from node.ledger.contracts import rules
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules import RuleSet, Schedule, Version
 from node.ledger.system import head
-from node.operator import LISTED_MAX, OperatorRefusal
 
 
 def read_contracts(state: StateReader) -> dict[str, Any]:

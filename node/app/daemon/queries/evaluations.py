@@ -5,9 +5,13 @@ from contextlib import suppress
 
 from node.app.daemon.queries.metrics import own_metrics
 from node.base.messages import Message
+from node.base.ml.metrics import REPORTED_ROWS_MIN
+from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy
+from node.edge.rpc import OperatorRefusal, shapes
+from node.edge.rpc.evaluation_shapes import JobEvaluation
 from node.engine.training.algorithms.evaluation import read_result
 from node.engine.training.results import Results
 from node.engine.training.short_ids import owns_files
@@ -15,10 +19,6 @@ from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
-from node.ml.metrics import REPORTED_ROWS_MIN
-from node.ml.ports import LearnerError
-from node.operator import OperatorRefusal, shapes
-from node.operator.evaluation_shapes import JobEvaluation
 
 
 def with_evaluation(

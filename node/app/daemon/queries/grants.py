@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from itertools import islice
 
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX, deletion_time, newest_requests
+from node.app.text.grant_text import terms_document
+from node.app.text.timestamps import now_ms
 from node.base.codec import decode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
-from node.common.grant_text import terms_document
-from node.common.timestamps import now_ms
+from node.edge.rpc import data_shapes
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, State, store
 from node.ledger.contracts.contract import view
-from node.operator import data_shapes
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,8 @@
 """Finds the jobs that a job waits behind. Members train one job at a time, in the order in which the jobs started."""
 
+from node.edge.rpc import shapes
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobState, JobView, jobs_in
-from node.operator import shapes
 
 
 class JobQueue:

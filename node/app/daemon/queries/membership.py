@@ -5,10 +5,11 @@ from itertools import islice
 from typing import Any, assert_never, cast
 
 from node.app.formats.invites import code_of
+from node.app.text.timestamps import iso
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import MemberSet, OrgId
-from node.common.timestamps import iso
+from node.edge.rpc import shapes
 from node.edge.storage import readable_card
 from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import View, view
@@ -31,7 +32,6 @@ from node.ledger.contracts.membership import (
 )
 from node.ledger.contracts.membership.contacts import contact_of
 from node.ledger.system import head, quorums
-from node.operator import shapes
 
 FAULTS_SHOWN_MAX = 8
 """How many faults of each organisation are read. A faulty member can cause thousands, and reading them all would delay

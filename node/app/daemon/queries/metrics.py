@@ -2,7 +2,9 @@
 
 from typing import Any
 
+from node.base.ml.metrics import Evaluation
 from node.base.types import OrgId
+from node.edge.rpc import shapes
 from node.engine.training.results import Results
 from node.learning.spec.job import JobSpec
 from node.learning.spec.pooled_scores import ModelScores
@@ -10,8 +12,6 @@ from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobState, JobView, Phase, metrics_of, training_round
 from node.ledger.contracts.training.protected_store import selected_of
 from node.ledger.contracts.training.scores import published_score
-from node.ml.metrics import Evaluation
-from node.operator import shapes
 
 ROUNDS_SHOWN_MAX = 200
 """How many recent rounds to read. A job may have 100,000."""

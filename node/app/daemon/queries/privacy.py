@@ -8,20 +8,20 @@ from itertools import chain, islice
 from node.app.consent.entries.ids import resolve_id
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
+from node.app.text.budgets import NOT_CHARGED, further_jobs, largest_epsilon
 from node.base.messages import Message
+from node.base.ml.accounting import epsilon_of
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
-from node.common.budgets import NOT_CHARGED, further_jobs, largest_epsilon
 from node.core.permits.journal import data_account
+from node.edge.rpc import LISTED_MAX, OperatorRefusal
+from node.edge.rpc.privacy_shapes import JobUse, LedgerBudget, LedgerCharge, PriorUse
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_unit
 from node.ledger.contracts import access, privacy, sharing, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
-from node.ml.accounting import epsilon_of
-from node.operator import LISTED_MAX, OperatorRefusal
-from node.operator.privacy_shapes import JobUse, LedgerBudget, LedgerCharge, PriorUse
 
 _NEVER_STARTED = (JobState.REFUSED, JobState.WITHDRAWN)
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from node.base.ports import StateReader
 from node.base.types import OrgId
+from node.edge.rpc import LISTED_MAX, OperatorRefusal
 from node.ledger.contracts import schemas
 from node.ledger.contracts.contract import view
-from node.operator import LISTED_MAX, OperatorRefusal
 
 
 def read_schemas(state: StateReader, owner: str | None = None) -> list[dict[str, Any]]:

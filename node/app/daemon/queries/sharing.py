@@ -6,10 +6,10 @@ from typing import Any
 
 from node.base.codec import decode
 from node.base.ports import StateReader
+from node.edge.rpc import LISTED_MAX, data_shapes
 from node.ledger.contracts import access, replicas, sharing
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.sharing import DataSet, Grant
-from node.operator import LISTED_MAX, data_shapes
 
 VERSIONS_LISTED_MAX = 20
 """How many versions of each data set a list contains, newest first."""

@@ -4,17 +4,17 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import astuple
 
+from node.app.text.timestamps import iso, now_ms
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
-from node.common.timestamps import iso, now_ms
 from node.core.tasks import refusals
+from node.edge.rpc import LISTED_MAX, OperatorRefusal, compute_shapes
 from node.ledger.contracts import access, resources, sharing, tasks
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.resources import Amount, Lease, Offer
 from node.ledger.contracts.tasks import Propose, Source, Task
 from node.ledger.messages import refusal_message
-from node.operator import LISTED_MAX, OperatorRefusal, compute_shapes
 
 
 def read_tasks(state: StateReader, task: str = "") -> list[compute_shapes.LedgerTask]:

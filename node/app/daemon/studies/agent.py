@@ -17,6 +17,7 @@ from node.app.daemon.studies.checks import why_invalid
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.query_approvals import QueryApprovals
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId
 from node.core.averaging.round_plan import ledger_reason
@@ -29,7 +30,6 @@ from node.ledger.contracts.contract import WHY_CHARACTERS_MAX, view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import EndQuery, JobView, Refuse
 from node.ledger.system import later_ms
-from node.ml.ports import LearnerError
 
 CHECK_S: Final = 1.0
 """How often deadlines are checked while there are open queries or workers."""

@@ -9,24 +9,24 @@ from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import Plan
+from node.app.authoring.files.plan_changes import changes
 from node.app.consent.entries.approvals import family_of, has_other_terms, name_of, options_of
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.daemon.studies.table_uses import TableUse
 from node.app.folder.selections import Selection
 from node.app.folder.study_choices import CODES, DROPS, StudyChoices, flag_of
-from node.authoring.files.plan_changes import changes
+from node.app.text.keep_until import last_day
+from node.app.text.timestamps import iso
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
-from node.common.keep_until import last_day
-from node.common.timestamps import iso
 from node.core.permits import Kind, Permit
+from node.edge.rpc.study_shapes import StudyComparison
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
 from node.ledger.contracts.about import CHARACTERS_MAX, texts_of
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
-from node.operator.study_shapes import StudyComparison
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,23 +68,23 @@ from node.app.folder.first_approvals import Decision
 from node.app.folder.selections import SelectedDataSet, data_name
 from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices, as_options
+from node.app.text.disclosures import EXACT_RISKS
+from node.app.text.keep_until import keep_until_notes, last_day
 from node.base.codec import encode
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.ports import Entropy, StateReader
+from node.base.sandbox.data_digests import data_digest
+from node.base.sandbox.data_folder import DataFolderError
 from node.base.types import Digest, OrgId
-from node.common.disclosures import EXACT_RISKS
-from node.common.keep_until import keep_until_notes, last_day
+from node.edge.rpc import OperatorRefusal, StudyOptions
+from node.edge.rpc.study_shapes import StudyComparison, StudyReview
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger import protocol
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.system import head
-from node.ml.ports import LearnerError
-from node.operator import OperatorRefusal, StudyOptions
-from node.operator.study_shapes import StudyComparison, StudyReview
-from node.programs.data_digests import data_digest
-from node.programs.data_folder import DataFolderError
 
 _NOT_ACCEPTED = Message.error(
     "exact-not-accepted", "{risks} To accept that, pass {--accept-exact}", risks=" ".join(EXACT_RISKS)

@@ -22,8 +22,11 @@ from node.app.daemon.studies.resuming import Resumptions
 from node.app.folder.first_approvals import Decision
 from node.base.codec import encode
 from node.base.messages import Message, has_code
+from node.base.ml.ports import LearnerError
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId
+from node.edge.rpc import LISTED_MAX, OperatorRefusal, Outcome, StudyOptions, topics
+from node.edge.rpc.study_shapes import QueryResult, QuerySummary, Study, StudyReview, StudySummary
 from node.engine.training.algorithms.statistics import study_of
 from node.engine.training.results import Results
 from node.ledger.contracts import studies, training
@@ -31,9 +34,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import JobState, JobView
 from node.ledger.system import head, later_ms
-from node.ml.ports import LearnerError
-from node.operator import LISTED_MAX, OperatorRefusal, Outcome, StudyOptions, topics
-from node.operator.study_shapes import QueryResult, QuerySummary, Study, StudyReview, StudySummary
 
 OTHER_RESULT: Final = (
     "the ledger shows a result that this member has not computed. If it was restored from a backup that was made "

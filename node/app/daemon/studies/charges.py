@@ -7,13 +7,13 @@ the ledger alone, so they may be published.
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.recipe import decode_recipe
 from node.base.messages import Message
+from node.base.ml.accounting import epsilon_of
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import privacy
 from node.ledger.contracts.studies import PrivacyLimit, StudyView
 from node.ledger.contracts.training import JobView
-from node.ml.accounting import epsilon_of
 
 
 def limit_of(plan: Plan) -> PrivacyLimit | None:

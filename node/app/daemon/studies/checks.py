@@ -6,13 +6,13 @@ from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate
 from node.app.consent.exits.query_terms import why_outside_study
 from node.app.jobs.queries import require_bounded
+from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
 from node.engine.training.algorithms.statistics import computation_of
 from node.engine.training.short_ids import twin_of
 from node.engine.training.validation import validated_job
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import JobView
-from node.ml.ports import LearnerError
 
 
 def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: int) -> str | None:

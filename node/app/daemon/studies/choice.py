@@ -38,12 +38,12 @@ from node.base.parquet_folders import is_parquet_folder
 from node.base.ports import Entropy, StateReader
 from node.base.read_hints import LEGACY_LAYOUT, effective_hints
 from node.base.types import Digest, OrgId
+from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import Used
-from node.operator import OperatorRefusal, StudyOptions
 
 _COLUMNS = TypeAdapter(tuple[str, ...])
 _FLAG = TypeAdapter(bool)

@@ -28,6 +28,7 @@ from node.app.daemon.studies.own_tables import OwnTables
 from node.app.daemon.studies.owners import OwnerConsent
 from node.app.folder.study_choices import StudyChoices
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Int32s
@@ -43,7 +44,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import JobView, Used
 from node.ledger.system import later_ms
-from node.ml.ports import LearnerError
 
 IDLE_MS: Final = 900_000
 """A worker is stopped after this long without a request."""

@@ -13,9 +13,11 @@ from node.analytics.sums.state import Answered, read_outcome
 from node.analytics.sums.vetoes import explain_veto
 from node.app.consent.entries.open_queries import is_awaited, needs_person
 from node.app.daemon.studies.charges import limit_of
+from node.app.text.keep_until import last_day
+from node.base.ml.accounting import epsilon_of
 from node.base.ports import StateReader
 from node.base.types import OrgId
-from node.common.keep_until import last_day
+from node.edge.rpc.study_shapes import QueryResult, QueryState, QuerySummary, StudyPrivacy, StudySite, StudySummary
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.audit.query_record import approved_version
 from node.ledger.contracts import privacy, sharing, studies
@@ -23,8 +25,6 @@ from node.ledger.contracts.about import texts_of
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import Ending, JobState, JobView, awaited
-from node.ml.accounting import epsilon_of
-from node.operator.study_shapes import QueryResult, QueryState, QuerySummary, StudyPrivacy, StudySite, StudySummary
 
 _STATES: Final[Mapping[JobState, QueryState]] = {
     JobState.PROPOSED: "waiting",

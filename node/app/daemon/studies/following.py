@@ -24,15 +24,15 @@ from node.app.daemon.studies.amendments import Earlier
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import latest_record, stored_records
+from node.app.text.purposes import is_same_purpose
 from node.base.messages import Message
 from node.base.types import OrgId, data_owner
-from node.common.purposes import is_same_purpose
 from node.core.permits import Entry, Journal, Kind, Permit, Stop, gate
 from node.core.permits.journal import quota_account
+from node.edge.rpc import OperatorRefusal
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import Used
-from node.operator import OperatorRefusal
 
 FOLLOWING: Final = Message.warning(
     "study-followed",

@@ -16,6 +16,7 @@ from node.app.daemon.studies.table_uses import Table
 from node.app.daemon.studies.waivers import as_approved, is_exclusive, waiving_owners
 from node.app.folder.selections import data_name
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.ledger import protocol
@@ -23,7 +24,6 @@ from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.system import head
-from node.ml.ports import LearnerError
 
 
 @dataclass(frozen=True, slots=True)

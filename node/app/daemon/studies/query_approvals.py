@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from node.app.consent.exits.job_gate import JobGate
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.base.ports import Keyring, Signer
 from node.base.types import Signature
 from node.engine.training.secure import JobKeyStore
@@ -12,7 +13,6 @@ from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import ApproveSecure, ApproveSigned, JobView
-from node.ml.ports import LearnerError
 
 
 @dataclass(frozen=True, slots=True)

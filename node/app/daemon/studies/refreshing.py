@@ -18,13 +18,13 @@ from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId
 from node.core.permits import Permit
 from node.core.permits.lineage import Derivation
+from node.edge.rpc import OperatorRefusal
 from node.engine.capability import Capability
 from node.engine.containment import contain_errors
 from node.ledger.contracts import sharing, studies
 from node.ledger.contracts.contract import touches, view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.system import later_ms
-from node.operator import OperatorRefusal
 
 CHECK_S: Final = 2.0
 """How often a waiting refresh is looked at, because a transaction can be lost."""

@@ -25,18 +25,18 @@ from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
 from node.base.read_hints import cell_choice
 from node.base.types import OrgId
 from node.core.permits import Kind
+from node.edge.rpc import OperatorRefusal, StudyOptions
+from node.edge.rpc.study_shapes import StudyReview
 from node.edge.vault import Vault, VaultError, Version
 from node.ledger import protocol
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
-from node.ml.ports import LearnerError
-from node.operator import OperatorRefusal, StudyOptions
-from node.operator.study_shapes import StudyReview
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,13 +8,13 @@ from node.app.daemon.queries.metrics import read_published
 from node.app.daemon.tracking.history import Point
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.terms import applicable_terms
+from node.base.ml.metrics import BUILT_IN_METRICS, Evaluation
 from node.engine.training.boosting_log import DONE
 from node.engine.training.results import Results
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobState, JobView
-from node.ml.metrics import BUILT_IN_METRICS, Evaluation
 
 
 def own_points(losses: Mapping[int, float], evaluations: Mapping[int, Evaluation], time_ms: int) -> Iterator[Point]:

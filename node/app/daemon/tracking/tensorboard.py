@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from node.app.daemon.tracking.history import Point, batches
-from node.programs.output_folder import OutputFolder
+from node.base.sandbox.output_folder import OutputFolder
 
 EVENT_FILE: Final = "lepton-metrics/events.out.tfevents.lepton"
 """In a folder of its own, because TensorBoard follows only one growing file in each."""

@@ -7,16 +7,16 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from node.authoring.files.job_forms import form_of
-from node.authoring.files.jobfile import read_job_file
-from node.authoring.files.program_table import source_fields
+from node.app.authoring.files.job_forms import form_of
+from node.app.authoring.files.jobfile import read_job_file
+from node.app.authoring.files.program_table import source_fields
 from node.base.errors import ExplainedError
+from node.base.ml.metrics import Evaluation
+from node.base.sandbox.extra_files import digest_of
 from node.base.table_formats import TABLE_KINDS, is_compressed, plain_suffix, table_stem
 from node.learning.spec.families import family_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.split_rule import FOLLOWS_SPLIT
-from node.ml.metrics import Evaluation
-from node.programs.extra_files import digest_of
 
 COUNT_STEP: Final = 5
 """Counts over a dataset are rounded to multiples of this, so that smaller groups are not revealed."""

@@ -7,6 +7,8 @@ from fractions import Fraction
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.ml import kernels
+from node.base.ml.vectors import Float32s
 from node.core.averaging.fedavg.buffers import NO_BUFFERS, Buffers
 from node.core.averaging.fedavg.low_bits import add_low_limbs
 from node.core.averaging.fedavg.moments import Moments, added_values
@@ -14,8 +16,6 @@ from node.core.averaging.fedavg.progress import Progress
 from node.core.averaging.fedavg.robust_statistics import RobustStatistics
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s, RuleError
 from node.core.averaging.sum.reduction import Sums
-from node.ml import kernels
-from node.ml.vectors import Float32s
 
 ServerStep = Callable[[slice, NDArray[np.float64]], NDArray[np.float64]]
 """Turns the average change of the block at this position into the model's step."""

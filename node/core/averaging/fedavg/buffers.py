@@ -7,9 +7,9 @@ the low limbs of the other buffers.
 from dataclasses import dataclass
 from typing import Final
 
+from node.base.ml.normalization import NormLayer, Span
 from node.core.averaging.fedavg.moments import added_values
 from node.core.averaging.fedavg.progress import VALUES_PER_LAYER
-from node.ml.normalization import NormLayer, Span
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,12 +7,12 @@ from fractions import Fraction
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.ml import kernels
+from node.base.ml.vectors import Float32s, Vector
 from node.core.averaging.fedavg.moments import Moments
 from node.core.averaging.fedavg.vectors import NOT_FINITE
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s, RuleError
 from node.core.averaging.sum.masks import STEPS_MAX, Keystream
-from node.ml import kernels
-from node.ml.vectors import Float32s, Vector
 
 
 class Dither:

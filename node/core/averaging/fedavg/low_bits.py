@@ -10,9 +10,9 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.ml.normalization import STATISTICS_SCALE, Span
+from node.base.ml.vectors import Float32s
 from node.core.averaging.sum.integers import Int32s
-from node.ml.normalization import STATISTICS_SCALE, Span
-from node.ml.vectors import Float32s
 
 RADIX: Final = STATISTICS_SCALE
 

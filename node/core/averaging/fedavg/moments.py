@@ -16,10 +16,10 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer
+from node.base.ml.vectors import Vector
 from node.core.averaging.fedavg.elementary import log
 from node.core.averaging.sum.limbs import join, split, split_balanced
-from node.ml.normalization import STATISTICS_SCALE, NormLayer
-from node.ml.vectors import Vector
 
 MEAN_LIMBS: Final = 3
 SQUARE_LIMBS: Final = 6

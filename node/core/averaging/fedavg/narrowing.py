@@ -15,13 +15,13 @@ from typing import Final
 import numpy as np
 
 from node.base.messages import Message
+from node.base.ml import kernels
+from node.base.ml.precision import is_drowned
 from node.core.averaging.fedavg.scales import LEVEL_MAX, Scales
 from node.core.averaging.sum.integers import Int32s
 from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.masks import Keystream
 from node.core.averaging.sum.packing import Contribution
-from node.ml import kernels
-from node.ml.precision import is_drowned
 
 _NOISE: Final = NormalDist(0, 0.8)
 """In units of the ring. At 0.6, the parity of a sum of two still showed signs after 10,000 repeats."""

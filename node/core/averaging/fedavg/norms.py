@@ -5,11 +5,11 @@ from fractions import Fraction
 
 import numpy as np
 
+from node.base.ml.vectors import Float32s
 from node.core.averaging.fedavg.application import Application
 from node.core.averaging.fedavg.buffers import Buffers
 from node.core.averaging.sum.integers import VALUE_BITS
 from node.core.averaging.sum.reduction import Sums
-from node.ml.vectors import Float32s
 
 TOLERANCE = 1e-3
 """Covers the rounding of BatchNorm moments, relative to the norm."""

@@ -16,11 +16,11 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer
+from node.base.ml.vectors import Float32s, Vector, patched
 from node.core.averaging.fedavg.elementary import exp, log
 from node.core.averaging.sum.integers import Int32s
 from node.core.averaging.sum.limbs import join, split
-from node.ml.normalization import STATISTICS_SCALE, NormLayer
-from node.ml.vectors import Float32s, Vector, patched
 
 _Floats = NDArray[np.float64]
 

@@ -8,6 +8,9 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.ml import kernels
+from node.base.ml.normalization import NormLayer, Span
+from node.base.ml.vectors import Float32s, Vector
 from node.core.averaging.fedavg.dither import Dither
 from node.core.averaging.fedavg.low_bits import RADIX, positions_of, split_steps
 from node.core.averaging.fedavg.moments import MAGNITUDE_MAX, Moments
@@ -18,9 +21,6 @@ from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, I
 from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.packing import Contribution
 from node.ledger.contracts.training.types import EXPONENT_MAX, EXPONENT_MIN
-from node.ml import kernels
-from node.ml.normalization import NormLayer, Span
-from node.ml.vectors import Float32s, Vector
 
 _HEADROOM_EXPONENT_MAX: Final = 1
 """Headroom never widens the range beyond the first round's ±4."""

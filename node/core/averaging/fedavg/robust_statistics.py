@@ -11,10 +11,10 @@ from typing import Final
 
 import numpy as np
 
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer
+from node.base.ml.vectors import Float32s, Vector
 from node.core.averaging.fedavg.moments import VALUES_PER_CHANNEL
 from node.core.averaging.sum.integers import VALUE_MAX, Int32s
-from node.ml.normalization import STATISTICS_SCALE, NormLayer
-from node.ml.vectors import Float32s, Vector
 
 _MEAN_STEPS: Final = [2.0 ** (6 * at - 28) for at in range(VALUES_PER_CHANNEL - 1)]
 """Each is 64 times the one before, so a change keeps about 15 bits. The last reaches 2^35."""

@@ -4,8 +4,8 @@ import math
 
 import numpy as np
 
+from node.base.ml.vectors import Float32s, LazyVector, Vector
 from node.core.averaging.sum.integers import Buffer, RuleError
-from node.ml.vectors import Float32s, LazyVector, Vector
 
 NOT_FINITE = "training produced values that are not finite: lower the learning rate or check the data"
 

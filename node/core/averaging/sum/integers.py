@@ -7,8 +7,8 @@ these bounds, so no leaf can make a sum overflow.
 import numpy as np
 from numpy.typing import NDArray
 
-from node.ml.kernels import pack24 as pack24
-from node.ml.kernels import unpack24 as unpack24
+from node.base.ml.kernels import pack24 as pack24
+from node.base.ml.kernels import unpack24 as unpack24
 
 VALUE_BITS = 22
 VALUE_MIN = -(1 << VALUE_BITS - 1)

@@ -9,6 +9,7 @@ from typing import Protocol
 import numpy as np
 
 from node.base.buffers.storage import Allocator, in_memory
+from node.base.ml import kernels
 from node.core.averaging.sum.integers import (
     SUM_BITS,
     VALUE_BITS,
@@ -26,7 +27,6 @@ from node.core.averaging.sum.masks import Unmasker
 from node.core.averaging.sum.ring import add_ring, ring_leaves
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
-from node.ml import kernels
 
 
 class Sums(Protocol):

@@ -10,10 +10,10 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.ml import kernels
 from node.core.averaging.sum.integers import Buffer, Int32s
 from node.core.averaging.sum.shares import UnmaskError
 from node.ledger.contracts.training.leaves import LEAF_VALUES_MAX
-from node.ml import kernels
 
 RING_MAX: Final = (1 << 15) - 1
 """A sum of larger magnitude may wrap."""

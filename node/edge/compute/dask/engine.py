@@ -15,13 +15,13 @@ from pydantic import TypeAdapter
 from node.base.clusters import ClusterCapacity
 from node.base.documents import read_json, read_object
 from node.base.environment import child_environment
+from node.base.sandbox.background import command
+from node.base.sandbox.framing import FrameError
+from node.base.sandbox.process import GONE, ChildProcess
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange
 from node.edge.compute.dask.remote import RemoteProcess
 from node.edge.compute.meter import Load
 from node.edge.compute.settings import Compute
-from node.programs.background import command
-from node.programs.framing import FrameError
-from node.programs.process import GONE, ChildProcess
 
 STARTS_MAX: Final = 5
 """The maximum number of attempts at a range when the client process keeps exiting."""

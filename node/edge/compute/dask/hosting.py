@@ -15,9 +15,9 @@ from typing import Final
 from distributed import get_worker
 
 from node.base.environment import child_environment
+from node.base.sandbox.background import command
+from node.base.sandbox.framing import HEAD
 from node.base.work import WorkError
-from node.programs.background import command
-from node.programs.framing import HEAD
 
 CHUNK_BYTES: Final = 8 << 20
 READ_WAIT_S: Final = 5.0

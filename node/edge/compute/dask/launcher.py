@@ -17,11 +17,11 @@ from typing import Any, Final
 
 from distributed import Worker, get_worker
 
+from node.base.sandbox.seccomp import filter_warning
 from node.base.work import ItemResult, Resources, WorkError, WorkRange
 from node.edge.compute.local import LocalEngine
 from node.edge.compute.meter import Load, Meter
 from node.edge.compute.usage import whole_machine
-from node.programs.seccomp import filter_warning
 
 HEARTBEAT_TIMEOUT_S: Final = 120.0
 """A client's items are stopped, and their inputs deleted, when it has sent no heartbeat for this long."""

@@ -17,6 +17,8 @@ from distributed import Client
 from pydantic import TypeAdapter
 
 from node.base.clusters import ClusterCapacity
+from node.base.sandbox.framing import read_request
+from node.base.sandbox.serving import Answer, take_stdout
 from node.base.work import ItemResult, Resources, WorkError, WorkRange
 from node.edge.compute.dask.cluster import ManagedCluster
 from node.edge.compute.dask.launcher import Ended, Inputs, keep_alive, measure, run_item
@@ -25,8 +27,6 @@ from node.edge.compute.dask.probe import PROBE_S, capacity_of, probe, security_o
 from node.edge.compute.meter import Load
 from node.edge.compute.settings import Compute
 from node.edge.compute.slots import PendingItems, Room
-from node.programs.framing import read_request
-from node.programs.serving import Answer, take_stdout
 
 CONNECT_S: Final = 30
 HEARTBEAT_INTERVAL_S: Final = 10.0

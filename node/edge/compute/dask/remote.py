@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from node.base.buffers.views import Buffer, Gathered
+from node.base.sandbox.framing import FRAME_BYTES_MAX, HEAD, frame_head, read_head
 from node.base.work import WorkError
-from node.programs.framing import FRAME_BYTES_MAX, HEAD, frame_head, read_head
 
 WRITE_BYTES: Final = 8 << 20
 

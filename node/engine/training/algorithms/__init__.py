@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from node.base.ml.ports import Learner, LearnerError
 from node.engine.training.algorithms.chainable import Chainable
 from node.engine.training.algorithms.evaluation import ModelEvaluation
 from node.engine.training.algorithms.interface import Algorithm
@@ -11,7 +12,6 @@ from node.engine.training.algorithms.trees import Trees
 from node.learning.spec.families import FEDAVG, TREES
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobView
-from node.ml.ports import Learner, LearnerError
 
 Registry = Mapping[str, Callable[[JobView, Learner], Algorithm]]
 

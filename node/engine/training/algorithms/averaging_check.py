@@ -10,12 +10,12 @@ from typing import Final
 import numpy as np
 
 from node.base.messages import Message
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer, Span
+from node.base.ml.ports import LearnerError
+from node.base.ml.vectors import Float32s
 from node.core.averaging.fedavg import Application, Buffers, Progress, Quantizer
 from node.core.averaging.sum import Layout, Packer, Total, reduce_range
 from node.learning.spec.trained_statistics import TrainedStatistics
-from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
-from node.ml.ports import LearnerError
-from node.ml.vectors import Float32s
 
 _TOLERANCE: Final = 0.01
 """In standard deviations for a mean, and relative for a variance."""

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Sequence
 
+from node.base.ml.normalization import NormLayer
+from node.base.ml.precision import precision_report, range_warnings
+from node.base.ml.vectors import Float32s, Vector
 from node.core.averaging.sum import Contribution
 from node.core.averaging.sum.integers import Int32s
 from node.ledger.contracts.training import TrainingRound
-from node.ml.normalization import NormLayer
-from node.ml.precision import precision_report, range_warnings
-from node.ml.vectors import Float32s, Vector
 
 
 class ClippingWatch(Contribution):

@@ -17,6 +17,9 @@ from pydantic import ValidationError
 from node.base.buffers.views import Buffer
 from node.base.errors import describe_errors
 from node.base.limits import MASKING_SITES_MIN
+from node.base.ml.metrics import Evaluation
+from node.base.ml.pooling import COUNT_LIMBS, SCORE_LIMBS, Pooling
+from node.base.ml.ports import LearnerError, Statistics
 from node.base.types import OrgId
 from node.core.averaging.sum import Contribution, Int32s, Integers, Layout, Total
 from node.core.averaging.sum.wide import from_slots, to_slots
@@ -26,9 +29,6 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, require_start
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, write_preprocessing
 from node.ledger.contracts.training import Ending, TrainingRound
-from node.ml.metrics import Evaluation
-from node.ml.pooling import COUNT_LIMBS, SCORE_LIMBS, Pooling
-from node.ml.ports import LearnerError, Statistics
 
 SALT_BYTES: Final = 32
 RESULT_BYTES_MAX: Final = 1 << 16

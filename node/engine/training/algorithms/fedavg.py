@@ -10,6 +10,10 @@ from pathlib import Path
 
 from node.base.buffers.mapped import read_or_map
 from node.base.buffers.views import Buffer
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError, Statistics, Trained
+from node.base.ml.precision import precision_notes, precision_report
+from node.base.ml.vectors import Float32s, Vector, vector_in
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.core.averaging.fedavg import (
     Application,
@@ -55,10 +59,6 @@ from node.learning.worker.output_checks import check_statistics
 from node.ledger.contracts.training import JobState, TrainingRound
 from node.ledger.contracts.training.aggregation import BILLION
 from node.ledger.contracts.training.validation import PRIVATE_SIXTEEN_BITS
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError, Statistics, Trained
-from node.ml.precision import precision_notes, precision_report
-from node.ml.vectors import Float32s, Vector, vector_in
 
 _WRAPPED = (
     "The average update outgrew the 16-bit range, so this round's training of {:,} of {:,} parameters was discarded. "

@@ -14,6 +14,9 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
 
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import Learner, LearnerError, Statistics
+from node.base.ml.selection import published_steps
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Buffer, Chunk, Contribution, Layout, Total
 from node.engine.training.algorithms.drafts import Drafts
@@ -21,9 +24,6 @@ from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
 from node.learning.spec.sums import Totals
 from node.ledger.contracts.training import Ending, JobView, Selected, TrainingRound
-from node.ml.metrics import Evaluation
-from node.ml.ports import Learner, LearnerError, Statistics
-from node.ml.selection import published_steps
 
 T = TypeVar("T")
 

@@ -9,6 +9,10 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+from node.base.ml.metrics import REPORTED_ROWS_MIN
+from node.base.ml.pooling import Pooling
+from node.base.ml.ports import Learner, LearnerError
+from node.base.ml.selection import Selection
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Contribution, Total
 from node.core.averaging.sum.wide import Extended
@@ -20,10 +24,6 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.pooled_scores import PooledScores
 from node.ledger.contracts.training import JobView, Selected, TrainingRound
 from node.ledger.contracts.training.pooling import why_not_pooled
-from node.ml.metrics import REPORTED_ROWS_MIN
-from node.ml.pooling import Pooling
-from node.ml.ports import Learner, LearnerError
-from node.ml.selection import Selection
 
 
 def fedavg_of(job: JobView, learner: Learner) -> FedAvg:

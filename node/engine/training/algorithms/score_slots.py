@@ -16,14 +16,14 @@ from typing import Final
 
 import numpy as np
 
+from node.base.ml.metrics import REPORTED_ROWS_MIN, Evaluation
+from node.base.ml.pooling import COUNT_LIMBS, SCORE_LIMBS, Pooling
+from node.base.ml.selection import Selection
 from node.base.types import OrgId
 from node.core.averaging.sum.integers import Int32s
 from node.core.averaging.sum.limbs import LIMB_BITS
 from node.core.averaging.sum.wide import from_slots, to_slots
 from node.learning.spec.pooled_scores import ModelScores, PooledScores
-from node.ml.metrics import REPORTED_ROWS_MIN, Evaluation
-from node.ml.pooling import COUNT_LIMBS, SCORE_LIMBS, Pooling
-from node.ml.selection import Selection
 
 _SALT_LIMBS: Final = 8
 _MODELS: Final = 2

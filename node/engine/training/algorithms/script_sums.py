@@ -15,6 +15,7 @@ import numpy as np
 
 from node.analytics.sums import words as encoding
 from node.base.buffers.views import Buffer
+from node.base.ml.ports import Learner, LearnerError
 from node.core.averaging.sum import Int32s
 from node.engine.training.algorithms.interface import Site, State
 from node.learning.spec.job import JobSpec
@@ -22,7 +23,6 @@ from node.learning.spec.modelfile import is_model, open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.sums import NOT_ROBUST, SUMS_SINCE, Sum, Totals, Values
 from node.ledger.contracts.training import Ending, JobView
-from node.ml.ports import Learner, LearnerError
 
 SALT_WORDS: Final = 12
 """Each member adds these random words to the first sum."""

@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Any
 
 from node.base.crypto import shared_secret
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum.masks import Masker, Unmasker
 from node.core.averaging.sum.shares import SeedRecovery
@@ -20,7 +21,6 @@ from node.engine.training.step import REFUSED_MS, Services, Step
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
 from node.ledger.contracts.training import job as read_job
-from node.ml.ports import LearnerError
 
 
 class SecureAggregation:

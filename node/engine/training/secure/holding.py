@@ -4,6 +4,7 @@ import asyncio
 from contextlib import suppress
 
 from node.base.codec import DecodeError, decode, encode
+from node.base.ml.ports import LearnerError
 from node.base.ports import BadChunk
 from node.base.types import OrgId
 from node.core.averaging.sum.shares import (
@@ -22,7 +23,6 @@ from node.engine.training.round_data import HeldShares, RevealResponse, RoundDat
 from node.engine.training.secure.keys import JobKeyStore
 from node.engine.training.secure.pieces import Revealed
 from node.ledger.contracts.training import JobView, TrainingRound
-from node.ml.ports import LearnerError
 
 
 def secure_round(job: JobView, record: TrainingRound) -> SecureRound:

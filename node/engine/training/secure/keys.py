@@ -11,11 +11,11 @@ from pathlib import Path
 
 from node.base.crypto import EXCHANGE_KEY_BYTES, exchange_public_key
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.base.ports import Entropy, Sealer
 from node.base.types import Digest, PublicKey
 from node.edge.storage.errors import FileError
 from node.edge.storage.files import PRIVATE_MODE, write_atomically
-from node.ml.ports import LearnerError
 
 
 class JobKeyStore:

@@ -6,6 +6,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.advice import rows_have
 from node.learning.data.arrays import Codes, Floats
 from node.learning.data.history.series import Series
@@ -16,7 +17,6 @@ from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.history import Derived
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.spans import Span, kind_of
-from node.ml.ports import LearnerError
 
 STEP_RATIO_MAX: Final = 1.5
 """If rows are usually this much closer or further apart than the step, the owner gets a note."""

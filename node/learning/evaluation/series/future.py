@@ -13,6 +13,7 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Floats, Indices, Mask
 from node.learning.data.history.features import with_history
 from node.learning.data.parsing import Matching, format_names, parse_rows
@@ -24,7 +25,6 @@ from node.learning.evaluation.series.periods import group_ends, times_of
 from node.learning.spec.columns import Date, Numeric
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.spans import Span, length_of
-from node.ml.ports import LearnerError
 
 FUTURE_ROWS_MAX: Final = 5_000_000
 

@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from node.base.messages import Message
+from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Indices, Mask
 from node.learning.data.rows import Rows
 from node.learning.data.timeline import Timeline
@@ -15,7 +16,6 @@ from node.learning.evaluation.reports import GROUP_CHARACTERS_MAX
 from node.learning.evaluation.series.clock import Clock
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.spans import Span, kind_of, length_of, span_of
-from node.ml.ports import LearnerError
 
 NAMED_GROUPS_MAX: Final = 3
 

@@ -4,13 +4,13 @@ from collections.abc import Callable
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.learning.backends import backend_for
 from node.learning.backends.interface import Model
 from node.learning.data.rows import Rows, untransformed
 from node.learning.evaluation.reports import GROUP_CHARACTERS_MAX, TRACE_POINTS_MAX, TRACES_MAX, Trace
 from node.learning.evaluation.series.periods import times_of
 from node.learning.spec.columns import Numeric
-from node.ml.ports import LearnerError
 
 
 def traces_of(model: Model, rows: Rows, note: Callable[[str], None]) -> tuple[Trace, ...]:

@@ -13,9 +13,9 @@ from numpy.typing import NDArray
 from pydantic import Field, ValidationError
 
 from node.base.errors import describe_errors
+from node.base.ml.ports import LearnerError
 from node.learning.spec.fields import StrictModel
 from node.ledger.contracts.training.aggregation import OptimizerTerm
-from node.ml.ports import LearnerError
 
 Float64s = NDArray[np.float64]
 Rate = Annotated[float, Field(gt=0, le=1e6)]

@@ -10,10 +10,10 @@ from typing import Final
 
 import numpy as np
 
+from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.learning.spec.server_optimizers.interface import Float64s, optimizer_of
 from node.ledger.contracts.training.aggregation import OptimizerTerm
-from node.ml.ports import LearnerError
 
 _COUNT_BYTES: Final = 8
 _STEPS_MAX: Final = 1 << 40

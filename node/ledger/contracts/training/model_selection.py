@@ -12,6 +12,8 @@ without findings, reports `UNDEFINED_STEPS`. That never counts against the model
 
 from collections.abc import Mapping, Sequence
 
+from node.base.ml.metrics import STEPS
+from node.base.ml.selection import LOG_STEPS, UNDEFINED_STEPS
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.open_round import is_pooled
@@ -28,8 +30,6 @@ from node.ledger.contracts.training.state_keys import (
 )
 from node.ledger.contracts.training.store import aggregation_of, emit, is_exact, reporters
 from node.ledger.contracts.training.types import Approval, Patience, ReportedMetric, Reporters, RoundMetrics, Version
-from node.ml.metrics import STEPS
-from node.ml.selection import LOG_STEPS, UNDEFINED_STEPS
 
 BY_SCORE_SINCE = 4
 UNDEFINED_SINCE = 6

@@ -67,7 +67,7 @@ class EvaluatedCommit:
 
     commit: Commit
     figure: int
-    """The score on the caller's held-out rows, in steps (`node.ml.metrics.STEPS`)."""
+    """The score on the caller's held-out rows, in steps (`node.base.ml.metrics.STEPS`)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,9 @@ sums, and reports it with its next commitment. The contract adopts the one that 
 import re
 from collections import Counter
 
+from node.base.ml.metrics import STEPS
+from node.base.ml.pooling import POOLED_METRICS_MAX
+from node.base.ml.selection import LOG_STEPS, METRIC_NAME
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.open_round import OpenRound, committed
 from node.ledger.contracts.training.options import JobOptions
@@ -14,9 +17,6 @@ from node.ledger.contracts.training.protected_types import CommitSelected, Selec
 from node.ledger.contracts.training.state_keys import best_key, patience_key, selected_key, selections_key
 from node.ledger.contracts.training.store import emit, training_round
 from node.ledger.contracts.training.types import Version
-from node.ml.metrics import STEPS
-from node.ml.pooling import POOLED_METRICS_MAX
-from node.ml.selection import LOG_STEPS, METRIC_NAME
 
 
 def why_not_pooled(options: JobOptions) -> str | None:

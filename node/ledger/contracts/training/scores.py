@@ -7,8 +7,8 @@ A robust job trims its `faulty` highest and lowest metrics, and no member counts
 from collections.abc import Mapping
 from typing import TypeVar
 
+from node.base.ml.selection import Selection, exact_values
 from node.base.types import OrgId
-from node.ml.selection import Selection, exact_values
 
 Name = TypeVar("Name", bound=str)
 Score = TypeVar("Score", int, float)

@@ -30,8 +30,8 @@ from node.analytics.spec.plan import decode_plan, encode_plan, parse_plan
 from node.analytics.spec.plan_versions import why_too_new
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe, encode_recipe
-from node.authoring.files.plan_changes import changes
-from node.authoring.files.studyfile import new_study, read_study_file, study_text
+from node.app.authoring.files.plan_changes import changes
+from node.app.authoring.files.studyfile import new_study, read_study_file, study_text
 from tests.tools.descriptive import run_federated
 from tests.tools.site_tables import levels, plan_of, table
 

@@ -10,8 +10,8 @@ from node.analytics.data.drafting import draft_plan
 from node.analytics.data.private_drafting import draft_private_plan
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import decode_plan, encode_plan, parse_plan
-from node.authoring.files.plan_changes import changes
-from node.authoring.files.studyfile import StudyFileError, from_terms, new_study, read_study_file, study_text
+from node.app.authoring.files.plan_changes import changes
+from node.app.authoring.files.studyfile import StudyFileError, from_terms, new_study, read_study_file, study_text
 from node.tables import file_source
 
 

@@ -23,7 +23,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.state import Answered, Withheld
 from node.analytics.sums.words import WORD_BITS
-from node.ml.noise import normal_from_bytes
+from node.base.ml.noise import normal_from_bytes
 
 COLUMNS = {
     "x": {"kind": "numeric", "range": (0, 1)},

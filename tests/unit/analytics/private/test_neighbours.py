@@ -27,7 +27,7 @@ from node.analytics.spec.survival import KaplanMeier
 from node.analytics.worker.messages import Contribute, Load, Table
 from node.analytics.worker.process import Worker
 from node.base.errors import EXPLAINED
-from node.programs.extra_files import digest_of
+from node.base.sandbox.extra_files import digest_of
 from node.tables import file_source
 from tests.tools.variants import long, sample
 

@@ -13,8 +13,8 @@ from node.app.admin.doctor.releases import PROTOCOL_RELEASE
 from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, Settings, write_settings
+from node.app.text.timestamps import DAY_MS
 from node.base.types import OrgId
-from node.common.timestamps import DAY_MS
 from node.ledger.contracts.membership import Revoke, State, Suspend, card_of, certificates_of, fingerprint
 from node.ledger.protocol import LATEST
 from tests.tools.society import Society

@@ -8,8 +8,8 @@ import pytest
 from node.app.admin.doctor import Severity
 from node.app.admin.doctor.devices import devices
 from node.app.admin.doctor.snapshot import DeviceInfo
+from node.base.ml.devices import DeviceReport, DeviceTest
 from node.learning.worker.device_check import compare
-from node.ml.devices import DeviceReport, DeviceTest
 
 RANKS = DeviceTest("two ranks on the CPU", 0.0)
 

@@ -9,8 +9,8 @@ from node.app.admin.doctor import Severity, examine, gather
 from node.app.admin.doctor.outbound import probe_outbound
 from node.app.admin.doctor.snapshot import LookupInfo, OutboundInfo
 from node.app.folder.settings import Folder, read_settings
+from node.app.practice.processes import ProcessCluster
 from node.edge.storage import write_atomically
-from node.local.processes import ProcessCluster
 from tests.tools.middleboxes import ConnectProxy
 from tests.unit.app.admin.test_doctor import HEALTHY, LEDGER, daemon, peers
 

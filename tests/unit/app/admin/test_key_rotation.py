@@ -10,9 +10,9 @@ from node.app.folder.creation import create_member
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
 from node.app.folder.stored_keys import is_own_organisation_key, read_stored_keys
+from node.app.text.timestamps import DAY_MS
 from node.base.crypto import Ed25519Signer, verify
 from node.base.types import OrgId, PublicKey, card_signing_bytes, endorsement_signing_bytes
-from node.common.timestamps import DAY_MS
 from node.edge.storage import KeyName, create_keys, read_card, sign_card, write_card
 from node.edge.storage.errors import FileDamaged, FileMissing, WrongPassphrase
 from node.edge.storage.identity import check_card

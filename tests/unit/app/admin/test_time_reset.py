@@ -10,10 +10,10 @@ from typer.testing import CliRunner
 from node.app.consent.entries.offers import offer_name, offer_versions
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.voting import read_confirmed_ms
+from node.app.text.timestamps import DAY_MS
 from node.base.codec import encode
 from node.base.types import ZERO_DIGEST
 from node.cli.main import lepton
-from node.common.timestamps import DAY_MS
 from node.core.permits import Kind, Name, Permit, Stop
 from node.core.permits.gate import Refusal, why_ended
 from node.edge.storage.refounding import read_record, write_record

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from node.app.consent.entries.deadlines import Deadline
 from node.app.daemon.purge.countdown import Countdown
-from node.common.timestamps import DAY_MS
+from node.app.text.timestamps import DAY_MS
 
 DEADLINE = Deadline(bytes(32), False, "heart", 100 * DAY_MS)
 

@@ -22,17 +22,17 @@ from node.app.folder.program_files import job_outputs
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError, Statistics
 from node.base.ports import Writes
 from node.base.types import Digest, Height, Instant, OrgId
 from node.core.permits import EgressPolicy
+from node.edge.rpc import OperatorRefusal
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.access import ACCESS, Ask, Grant
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
 from node.ledger.contracts.training import TRAINING, Aggregation, JobOptions, JobState, JobTerms, Start, job
 from node.ledger.system import HEAD_KEY, Head
-from node.ml.ports import LearnerError, Statistics
-from node.operator import OperatorRefusal
 from node.testing.contract_bench import ContractBench
 from tests.tools.approvals import approvals_of, gate_of
 from tests.tools.coded_rows import LOGISTIC

@@ -3,8 +3,8 @@
 import pytest
 
 from node.app.daemon.queries.privacy import charge_summary
-from node.ml.accounting import cost_of
-from node.operator import OperatorRefusal
+from node.base.ml.accounting import cost_of
+from node.edge.rpc import OperatorRefusal
 from tests.unit.ledger.contracts.test_privacy import ADA, CID, DATA, Ledger
 
 

@@ -7,10 +7,11 @@ import pytest
 from node.app.consent.entries.ids import MATCHES_MAX
 from node.app.daemon.queries import read
 from node.app.daemon.queries.membership import FAULTS_SHOWN_MAX, MOTION_KINDS
+from node.app.text.timestamps import iso
 from node.base.codec import encode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId, Signature, Statement, VoteKind, statement_signing_bytes
-from node.common.timestamps import iso
+from node.edge.rpc import LISTED_MAX, OperatorRefusal
 from node.ledger.contracts import membership, schemas
 from node.ledger.contracts.access import ACCESS, Ask, Cancel, Grant
 from node.ledger.contracts.agreements import AGREEMENTS, Operation, Sign, Terms
@@ -21,7 +22,6 @@ from node.ledger.contracts.sharing import SHARING, Register
 from node.ledger.contracts.training import TRAINING, JobTerms, newest_jobs
 from node.ledger.memory import MemoryState
 from node.ledger.system import HEAD_KEY, Head
-from node.operator import LISTED_MAX, OperatorRefusal
 from node.testing.contract_bench import ContractBench
 from tests.tools.society import Society
 

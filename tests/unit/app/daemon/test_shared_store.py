@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from node.app.daemon.shared_store import SharedStore
 from node.app.folder.program_files import make_shared_folder
 from node.app.folder.settings import Folder
+from node.base.sandbox.extra_files import STAGED
 from node.ledger.contracts.training import JobState
-from node.programs.extra_files import STAGED
 
 SOURCE = b"x = 1\n"
 DIGEST = hashlib.sha256(SOURCE).digest()

@@ -16,11 +16,11 @@ from node.app.daemon.tracking.mlflow import MlflowError, Run, Server
 from node.app.daemon.tracking.sender import Sender
 from node.app.daemon.tracking.tensorboard import EVENT_FILE, EventFile
 from node.app.folder.settings import Folder, Tracking
+from node.base.sandbox.output_folder import OutputFolder
 from node.edge.telemetry import SystemClock
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.settings import UNUSED_TRAINING
 from node.ledger.contracts.training import JobState
-from node.programs.output_folder import OutputFolder
 from tests.tools.remote_user import write_certificate
 from tests.tools.tracking import RECIPE, FakeMlflow, job_view, read_events
 

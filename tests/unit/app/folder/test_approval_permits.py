@@ -25,6 +25,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices, choices_name, seal_choices
 from node.app.tasks.allowlist import Programs
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.base.ports import Writes
 from node.base.types import Instant
 from node.core.permits import Kind, Name, Stop
@@ -35,7 +36,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approve, JobTerms, LeftOut, Start
 from node.ledger.memory import MemoryState
 from node.ledger.system import HEAD_KEY, Head
-from node.ml.ports import LearnerError
 from node.testing.contract_bench import ContractBench
 from tests.tools.approvals import gate_of, write_released
 from tests.unit.ledger.contracts.test_training_early_start import proposed

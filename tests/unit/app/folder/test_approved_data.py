@@ -13,13 +13,13 @@ from node.app.folder.commitments import commit_file
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
+from node.base.ml.ports import LearnerError
 from node.base.types import Instant, OrgId
 from node.core.permits import Kind, Name, Permit
 from node.edge.storage import KeyName, held_key
 from node.edge.vault import open_source
 from node.ledger.contracts.sharing import SHARING, Register
 from node.ledger.contracts.training import TRAINING, Approve, JobTerms, Used, job
-from node.ml.ports import LearnerError
 from node.testing.contract_bench import ContractBench
 from tests.tools.approvals import gate_of
 

@@ -20,7 +20,7 @@ from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.settings import Folder, Settings, write_settings
 from node.app.folder.users import Users
 from node.cli.main import lepton
-from node.operator.actor import Actor
+from node.edge.rpc.actor import Actor
 
 ANN = Actor("ann", "dashboard")
 

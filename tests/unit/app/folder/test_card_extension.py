@@ -8,7 +8,7 @@ from node.app.admin.key_rotation import rotate_keys
 from node.app.folder.card_extension import extend_card
 from node.app.folder.certificate_term import read_term_ms, renewal_lead_ms
 from node.app.folder.settings import SettingsError
-from node.common.timestamps import DAY_MS
+from node.app.text.timestamps import DAY_MS
 from node.edge.storage import KeyName, write_card
 from node.edge.storage.identity import check_card
 from tests.tools.stopped_network import PASSPHRASE, StoppedNetwork

@@ -13,11 +13,11 @@ from node.app.consent.datasets.data_import import Readable, readable_rows
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
+from node.edge.rpc import DaemonRefused
 from node.edge.storage import KeyName, held_key
 from node.edge.vault import open_source
-from node.ml.ports import LearnerError
-from node.operator import DaemonRefused
 from node.tables import TableSource, as_text, file_source, open_rows
 
 ROWS = "age,ill\n61,1\n"

@@ -11,7 +11,7 @@ import pytest
 
 from node.app.consent.datasets import memory_folders
 from node.app.consent.datasets.memory_folders import memory_folder, remove_abandoned_folders
-from node.ml.ports import LearnerError
+from node.base.ml.ports import LearnerError
 
 OWNER = """\
 import pathlib, sys

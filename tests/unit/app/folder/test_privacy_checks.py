@@ -8,10 +8,10 @@ from PIL import Image
 from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.edge.storage import KeyName, held_key
 from node.edge.vault import open_source
-from node.ml.ports import LearnerError
 
 
 @pytest.fixture

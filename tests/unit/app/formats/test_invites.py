@@ -3,8 +3,8 @@
 import pytest
 
 from node.app.formats.invites import DAYS_MAX, Invite, InviteError, code_of, parse_invite
+from node.app.text.timestamps import DAY_MS
 from node.base.types import Digest, PublicKey
-from node.common.timestamps import DAY_MS
 
 NOW_MS = 1_800_000_000_000
 INVITE = Invite(Digest(b"c" * 32), Digest(b"t" * 32), ("north.example:7401", "[2001:db8::7]:7401"), NOW_MS + DAY_MS)

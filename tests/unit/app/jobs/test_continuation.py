@@ -8,6 +8,7 @@ import pytest
 
 from node.app.folder.settings import Folder
 from node.app.jobs.continuation import ContinuationError, continued, participants_after
+from node.base.ml.ports import LearnerError
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
 from node.learning.evaluation.baseline import train_baseline
@@ -20,7 +21,6 @@ from node.learning.training.initial_model import prepare_from
 from node.learning.training.local import train_rounds
 from node.learning.trees.boosting import sums_max
 from node.ledger.protocol import LATEST
-from node.ml.ports import LearnerError
 
 RECORDING = """
 from torch import nn

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from node.app.jobs.evaluation import EvaluationError, EvaluationProposal, evaluation_terms
+from node.base.ml.ports import LearnerError
 from node.learning.backends import backend_for
 from node.learning.backends.interface import Step
 from node.learning.backends.scoring_only import ScoringOnly
@@ -13,7 +14,6 @@ from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import prepare, write_preprocessing
 from node.learning.spec.statistics import combine
 from node.ledger.contracts.training import JobOptions
-from node.ml.ports import LearnerError
 
 RECIPE = {
     "label": "ill",

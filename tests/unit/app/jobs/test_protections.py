@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.app.authoring.files.protection_tables import aggregation_as_json, aggregation_from_json
 from node.app.jobs.protections import describe, privacy_as_json
-from node.authoring.files.protection_tables import aggregation_as_json, aggregation_from_json
+from node.base.ml.accounting import cost_of
 from node.ledger.contracts.training import Aggregation, Rule
-from node.ml.accounting import cost_of
 
 PLAIN = Aggregation()
 SECURE = Aggregation(secure=True, max_update_billionths=4 * 10**9)

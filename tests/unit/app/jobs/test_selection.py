@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from node.app.authoring.files.job_proposal import JobFileError
+from node.app.authoring.files.jobfile import JobFile
 from node.app.jobs.selection import why_stopped
-from node.authoring.files.job_proposal import JobFileError
-from node.authoring.files.jobfile import JobFile
 from node.cli.jobs.pooled_scores import membership_change
 from tests.tools.model_cards import RECIPE
 

@@ -23,12 +23,12 @@ from node.app.tasks.builtin import (
     validate,
 )
 from node.app.tasks.builtin.inputs import InputError
+from node.base.ml.ports import LearnerError
 from node.base.work import WorkProgram
 from node.learning.evaluation.baseline import train_baseline
-from node.ml.ports import LearnerError
 from node.tables import file_source, open_rows, with_types
 
-HEART = Path(__file__).parents[4] / "node/local/scenarios/heart"
+HEART = Path(__file__).parents[4] / "node/app/practice/scenarios/heart"
 HOSPITALS = [HEART / f"{name}.csv" for name in ("cleveland", "budapest", "long_beach", "zurich_basel")]
 
 

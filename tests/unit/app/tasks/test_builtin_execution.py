@@ -15,7 +15,7 @@ from node.learning.program.loader import variables_of
 from node.learning.spec.recipe import FILES_VARIABLE
 from tests.unit.app.tasks.released_programs import released_task, released_training
 
-ROWS = Path(__file__).parents[4] / "node/local/scenarios/heart/cleveland.csv"
+ROWS = Path(__file__).parents[4] / "node/app/practice/scenarios/heart/cleveland.csv"
 CLUSTER = {"cluster": "distributed.LocalCluster", "arguments": {"n_workers": 1}, "cpu": 1, "memory_mb": 2048}
 
 

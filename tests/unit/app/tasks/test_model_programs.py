@@ -12,12 +12,12 @@ from node.app.tasks.builtin import builtin_programs, inputs, is_builtin, train
 from node.app.tasks.model_programs import model_source, wrapper
 from node.app.tasks.policy import program_rule
 from node.app.tasks.taskfile import TaskFile, TaskFileError, prepare
+from node.base.ml.metrics import Evaluation
 from node.learning.evaluation.predict import predict
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE
 from node.ledger.contracts.tasks import Source
 from node.ledger.memory import MemoryState
-from node.ml.metrics import Evaluation
 
 SOURCE = "import torch\n\n\ndef build_model(config):\n    return torch.nn.Linear(config['inputs'], 1)  # '''\u202e\n"
 UNLABELLED = """import torch

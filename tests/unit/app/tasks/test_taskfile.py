@@ -9,7 +9,7 @@ from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.generators import generator_warnings
 from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file, shared_files
-from node.common.units import AmountError, duration_ms, format_duration, format_mb, size_mb
+from node.app.text.units import AmountError, duration_ms, format_duration, format_mb, size_mb
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import Outcome, read_inputs
 from node.learning.spec.models import Program

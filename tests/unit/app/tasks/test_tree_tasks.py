@@ -5,10 +5,10 @@ import json
 import numpy as np
 import pytest
 
+from node.app.authoring.files.jobfile import read_job_file, read_proposal
 from node.app.tasks.builtin import predict, search, train, validate
 from node.app.tasks.builtin.inputs import InputError
 from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file
-from node.authoring.files.jobfile import read_job_file, read_proposal
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.spec.modelfile import open_forest

@@ -3,12 +3,12 @@
 import numpy as np
 import pytest
 
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from node.core.averaging.fedavg import Buffers, limit_norm
 from node.core.averaging.fedavg.application import Application
 from node.core.averaging.fedavg.norms import least_norm
 from node.core.averaging.sum import Layout, Total
 from node.ledger.contracts.training import Aggregation, Rule
-from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from tests.tools.averaging import SEED, encode_update, reduced
 from tests.tools.secure_round import Participants
 

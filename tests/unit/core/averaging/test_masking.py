@@ -5,11 +5,11 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer
 from node.core.averaging.fedavg.moments import Moments
 from node.core.averaging.sum import RuleError
 from node.core.averaging.sum.masks import STEPS_MAX, Unmasker
 from node.core.averaging.sum.shares import UnmaskError
-from node.ml.normalization import STATISTICS_SCALE, NormLayer
 from tests.tools.secure_round import Participants, secret
 
 WEIGHTS = (191, 127, 101, 89, 3)

@@ -5,12 +5,12 @@ import hashlib
 import numpy as np
 import pytest
 
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer
 from node.core.averaging.fedavg import Buffers
 from node.core.averaging.fedavg.moments import added_values
 from node.core.averaging.sum import Layout, RuleError
 from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN
 from node.core.averaging.sum.layout import BLOCK_VALUES
-from node.ml.normalization import STATISTICS_SCALE, NormLayer
 from tests.tools import averaging
 from tests.tools.averaging import SEED, applied, encode_update, result_of
 

@@ -5,6 +5,7 @@ from functools import partial
 import numpy as np
 import pytest
 
+from node.base.ml.normalization import NormLayer, Span
 from node.base.types import Digest, OrgId
 from node.core.averaging.fedavg import Buffers, Dither, limit_norm
 from node.core.averaging.fedavg.moments import added_values
@@ -13,7 +14,6 @@ from node.core.averaging.sum import Layout, Total
 from node.core.averaging.sum.masks import Masker, Unmasker
 from node.core.averaging.sum.shares import SecureRound
 from node.ledger.contracts.training import Aggregation, Rule
-from node.ml.normalization import NormLayer, Span
 from tests.tools.averaging import encode_update
 
 ORGS = (OrgId("a"), OrgId("b"), OrgId("c"))

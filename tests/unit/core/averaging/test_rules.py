@@ -3,11 +3,11 @@
 import numpy as np
 import pytest
 
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from node.core.averaging.fedavg import Application, Buffers
 from node.core.averaging.sum import CommittedUpdate, Layout, Total, open_update_chunk
 from node.core.averaging.sum.reduction import trimmed_sum
 from node.ledger.contracts.training import Aggregation, Rule
-from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from tests.tools.averaging import SEED, applied, averaged, encode_update, reduced, values_of
 
 

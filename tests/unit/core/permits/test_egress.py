@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
+from node.base.ml.accounting import cost_of
 from node.core.permits import EgressPolicy, Exposure
 from node.core.permits.egress import Violation, allows_linkage, violations
-from node.ml.accounting import cost_of
 
 PLAIN = Exposure(contributors=3, is_masked=False)
 

@@ -6,11 +6,11 @@ import random
 import pytest
 
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.base.ports import Writes
 from node.base.types import Height, MemberSet, OrgId
 from node.engine.training.files import MODELS_KEPT
 from node.ledger.contracts.training import Leave, Phase
-from node.ml.ports import LearnerError
 from tests.tools.training import TrainingWorld
 from tests.tools.variants import sample
 

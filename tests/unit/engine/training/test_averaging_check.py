@@ -6,10 +6,10 @@ import pytest
 import torch
 from torch import nn
 
+from node.base.ml.normalization import STATISTICS_SCALE
+from node.base.ml.ports import LearnerError
 from node.engine.training.algorithms.averaging_check import averaging_warnings
 from node.learning.spec.trained_statistics import TrainedStatistics
-from node.ml.normalization import STATISTICS_SCALE
-from node.ml.ports import LearnerError
 
 
 def encoded(layer):

@@ -7,12 +7,12 @@ import pytest
 import torch
 from torch import nn
 
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer, Span
+from node.base.ml.ports import LearnerError, Trained
 from node.core.averaging.fedavg import Buffers, Progress
 from node.core.averaging.fedavg.elementary import exp
 from node.core.averaging.fedavg.progress import VALUES_PER_LAYER
 from node.learning.training.batchnorm import measured_progress
-from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
-from node.ml.ports import LearnerError, Trained
 from tests.unit.engine.training.test_fine_weights import AGGREGATIONS, LENGTH, Round, started_job
 
 LAYERS = (NormLayer(mean=0, variance=2, channels=2),)

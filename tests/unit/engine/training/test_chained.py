@@ -8,11 +8,11 @@ import pytest
 
 from node.base.codec import encode
 from node.base.crypto import Ed25519Signer
+from node.base.ml.ports import LearnerError
 from node.core.permits import EgressPolicy
 from node.engine.training.requests import ChainRequest
 from node.learning.spec.modelfile import open_forest, open_model
 from node.ledger.contracts.training import JobState, Stop
-from node.ml.ports import LearnerError
 from tests.tools.tree_jobs import TreeWorld, trained_locally, tree_recipe
 
 pytestmark = [pytest.mark.virtual_time, pytest.mark.slow]

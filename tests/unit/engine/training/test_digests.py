@@ -9,6 +9,8 @@ import hashlib
 import numpy as np
 import pytest
 
+from node.base.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
+from node.base.ml.ports import Statistics, Trained
 from node.core.permits import EgressPolicy
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.starts import stage_start
@@ -18,8 +20,6 @@ from node.learning.spec.statistics import write_blob
 from node.learning.worker.output_checks import prepared_model
 from node.ledger.contracts.training import Aggregation, Rule
 from node.ledger.contracts.training.options import JobOptions, ProposeJob, named_terms
-from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
-from node.ml.ports import Statistics, Trained
 from tests.tools.entropy import SeededEntropy
 from tests.tools.training import FakeLearner, TrainingWorld
 

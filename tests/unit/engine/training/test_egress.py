@@ -7,12 +7,12 @@ import numpy as np
 import pytest
 
 from node.analytics.spec.plan import parse_plan
+from node.base.ml.accounting import cost_of
 from node.core.averaging.fedavg import limit_norm
 from node.core.averaging.sum import RuleError
 from node.core.permits import EgressPolicy
 from node.engine.training.egress import growth_warnings, job_violations, study_violations
 from node.ledger.contracts.training import Aggregation, JobState
-from node.ml.accounting import cost_of
 from tests.tools.study_cluster import PLAN
 from tests.tools.training import TrainingWorld
 

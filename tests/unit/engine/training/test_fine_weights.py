@@ -6,6 +6,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer, Span
+from node.base.ml.ports import Trained
 from node.core.averaging.fedavg import Buffers, flat
 from node.core.averaging.fedavg.scales import LEVEL_MAX
 from node.core.averaging.sum import Packer, Total
@@ -16,8 +18,6 @@ from node.ledger.contracts import training
 from node.ledger.contracts.training import Aggregation, Rule
 from node.ledger.contracts.training.types import WEIGHT_CAP_PERMILLE_MAX
 from node.ledger.contracts.training.weights import weights_of
-from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
-from node.ml.ports import Trained
 from node.testing.contract_bench import ContractBench
 from tests.tools.secure_round import secret
 from tests.tools.training import VectorFedAvg

@@ -11,11 +11,11 @@ from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_space import space_notes, why_no_space
 from node.app.folder.settings import MODELS_KEPT_MIN, Folder
 from node.core.averaging.sum import Layout
+from node.edge.rpc import OperatorRefusal
 from node.engine.training.footprint import footprint, rounds_kept
 from node.ledger.contracts.training import JobState
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
 from node.ledger.contracts.training.ranges import plan_ranges
-from node.operator import OperatorRefusal
 from tests.tools.training import TrainingWorld
 
 pytestmark = pytest.mark.virtual_time

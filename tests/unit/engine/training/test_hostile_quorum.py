@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from node.base.ml.ports import LearnerError, PreparedModel, Statistics
 from node.base.types import Digest
 from node.engine.exchange import Served
 from node.engine.training.algorithms.fedavg import FedAvg
@@ -23,7 +24,6 @@ from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.settings import UNUSED_TRAINING, Metric, Privacy, Start, Training
 from node.learning.spec.statistics import combine, write_blob
 from node.ledger.contracts.training import Aggregation, JobState, Rule
-from node.ml.ports import LearnerError, PreparedModel, Statistics
 from tests.tools.training import WAIT_S, FakeLearner, TrainingWorld
 from tests.tools.variants import long, sample
 

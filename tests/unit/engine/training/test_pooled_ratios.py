@@ -3,12 +3,12 @@
 import numpy as np
 import pytest
 
+from node.base.ml.metrics import Evaluation
+from node.base.ml.pooling import SCORE_LIMBS, Pooling
+from node.base.ml.selection import Selection
 from node.core.averaging.sum.wide import from_slots
 from node.engine.training.algorithms.score_slots import ScoreSlots
 from node.learning.spec.pooled_scores import PooledScores
-from node.ml.metrics import Evaluation
-from node.ml.pooling import SCORE_LIMBS, Pooling
-from node.ml.selection import Selection
 from tests.tools.pooled_world import PooledWorld, ScoringLearner
 
 pytestmark = pytest.mark.virtual_time

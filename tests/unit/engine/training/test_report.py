@@ -1,7 +1,7 @@
 """What a member's status and log keep of the warnings about its updates."""
 
+from node.base.ml.precision import TensorPrecision, precision_notes
 from node.engine.training.report import Report
-from node.ml.precision import TensorPrecision, precision_notes
 
 JOB = bytes(32)
 

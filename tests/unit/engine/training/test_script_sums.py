@@ -10,8 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.app.authoring.files.protection_tables import aggregation_as_json
 from node.app.jobs.protections import describe
-from node.authoring.files.protection_tables import aggregation_as_json
+from node.base.ml.ports import LearnerError
 from node.core.permits import EgressPolicy
 from node.core.permits.egress import Violation, violations
 from node.engine.exposure import job_exposure
@@ -26,7 +27,6 @@ from node.engine.training.egress import job_violations
 from node.learning.spec.modelfile import write_start
 from node.learning.spec.sums import FLOAT_MAX, FLOAT_MIN, INTEGER_MAX, Sum
 from node.ledger.contracts.training import Aggregation, Approve, ApproveSecure, JobState, Rule
-from node.ml.ports import LearnerError
 from tests.unit.ledger.contracts.test_training import World, digest_of
 from tests.unit.ledger.contracts.test_training_protected import new_key
 

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.base.ports import BulkRefused
 from node.base.types import Digest
 from node.edge.storage.sealed import FileSealer
@@ -14,7 +15,6 @@ from node.engine.training.requests import ResultRequest
 from node.engine.training.secure import JobKeyStore
 from node.engine.training.secure.pieces import RevealRequest
 from node.ledger.contracts.training import Approve, ApproveSecure, Phase, Withdraw
-from node.ml.ports import LearnerError
 from tests.tools.secure_world import ROWS, assert_weighted_mean, in_phase, secure_world
 
 pytestmark = pytest.mark.virtual_time

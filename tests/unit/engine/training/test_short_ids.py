@@ -9,9 +9,9 @@ from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.ports import Writes
 from node.base.types import Digest, OrgId
+from node.edge.rpc import OperatorRefusal
 from node.engine.training.files import input_name
 from node.ledger.contracts.training import Aggregation, Phase, Withdraw, job
-from node.operator import OperatorRefusal
 from tests.tools.training import TrainingWorld
 
 pytestmark = pytest.mark.virtual_time

@@ -8,6 +8,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from node.base.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
+from node.base.ml.ports import LearnerError, Statistics, Trained
 from node.core.averaging.sum.masks import Masker
 from node.core.permits import EgressPolicy
 from node.engine.training.algorithms import algorithm_of
@@ -19,8 +21,6 @@ from node.learning.spec.server_optimizers import term_of
 from node.learning.spec.statistics import write_blob
 from node.learning.worker.output_checks import prepared_model
 from node.ledger.contracts.training import Aggregation, JobState, Phase, Rule
-from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
-from node.ml.ports import LearnerError, Statistics, Trained
 from tests.tools.entropy import SeededEntropy
 from tests.tools.secure_world import ROWS
 from tests.tools.server_optimizers import server_steps

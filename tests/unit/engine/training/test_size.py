@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from node.authoring.files.jobfile import read_proposal
+from node.app.authoring.files.jobfile import read_proposal
+from node.base.ml.ports import LearnerError
 from node.engine.training.algorithms import algorithm_of
 from node.learning.spec import size
 from node.ledger.contracts.training import JobState
-from node.ml.ports import LearnerError
 from tests.tools.training import TrainingWorld
 
 RECIPE = {

@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 
 from node.base.codec import encode
+from node.base.ml.ports import LearnerError
 from node.core.permits import EgressPolicy
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.boosting_log import BoostingLog
@@ -18,7 +19,6 @@ from node.engine.training.files import TrainingFiles
 from node.engine.training.starts import stage_start
 from node.learning.spec.modelfile import open_forest, open_model, start_of
 from node.ledger.contracts.training import JobState, Leave, Phase, Stop
-from node.ml.ports import LearnerError
 from tests.tools.tree_jobs import HEADER, TreeWorld, trained_locally, tree_recipe, tree_rows
 
 pytestmark = [pytest.mark.virtual_time, pytest.mark.slow]

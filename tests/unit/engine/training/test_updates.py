@@ -9,6 +9,7 @@ import pytest
 
 from node.base.codec import encode
 from node.base.crypto import merkle_root
+from node.base.ml.normalization import NormLayer, Span
 from node.core.averaging.fedavg import Buffers, Quantizer
 from node.core.averaging.sum import Layout, Packer, RuleError
 from node.edge.storage import FileSealer
@@ -16,7 +17,6 @@ from node.engine.training.files import TrainingFiles, input_name
 from node.engine.training.records import read_record, record
 from node.engine.training.updates import _StoredLayout
 from node.ledger.contracts.training import Aggregation, LeafHash
-from node.ml.normalization import NormLayer, Span
 from tests.tools.averaging import SEED, encode_update
 
 JOB, BASE = b"j" * 32, b"b" * 32

@@ -9,9 +9,9 @@ import pytest
 from node.analytics.spec.validation import Validate
 from node.app.consent.entries.job_results import ended_results
 from node.app.consent.entries.shown import Shown
+from node.base.ml.ports import LearnerError, RowScores
 from node.engine.training.validation import HeldOutScores, validated_job
 from node.ledger.contracts.training import Leave, Phase
-from node.ml.ports import LearnerError, RowScores
 from tests.tools.job_consent import job_gate
 from tests.tools.start_world import START, StartLearner, StartWorld
 

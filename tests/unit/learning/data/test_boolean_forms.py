@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.backends import export_model
 from node.learning.data.rows import UNKNOWN
 from node.learning.data.table import read_rows
@@ -15,7 +16,6 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
-from node.ml.ports import LearnerError
 
 TRUTHS = [1, 0, 0, 1, 1] * 8
 FORMS = {

@@ -6,12 +6,12 @@ from datetime import UTC, datetime
 import numpy as np
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.base.read_hints import CELLWISE
 from node.learning.data.summary import summarize
 from node.learning.data.table import read_rows
 from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.job import JobSpec
-from node.ml.ports import LearnerError
 
 RECIPE = json.dumps(
     {

@@ -8,12 +8,12 @@ import pyarrow as pa
 import pytest
 from pyarrow import csv, parquet
 
+from node.base.ml.ports import LearnerError
 from node.learning.data import code_scan
 from node.learning.data.code_scan import naming_all_codes
 from node.learning.data.codes import suspected_codes
 from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
-from node.ml.ports import LearnerError
 
 ROWS = 200
 TRAINING = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1}

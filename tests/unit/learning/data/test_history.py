@@ -9,7 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from numpy.testing import assert_allclose, assert_array_equal
 
-from node.authoring.files.job_forms import form_of
+from node.app.authoring.files.job_forms import form_of
+from node.base.ml.ports import LearnerError
 from node.learning.data.history.series import Series
 from node.learning.data.history.windows import BLOCK_ROWS, summarize
 from node.learning.data.ranges import outside_model
@@ -18,7 +19,6 @@ from node.learning.data.table import read_rows
 from node.learning.data.timeline import parse_timeline
 from node.learning.spec.job import JobSpec
 from node.learning.spec.spans import kind_of, length_of, span_of
-from node.ml.ports import LearnerError
 from tests.tools.forests import tree_preprocessing
 
 NAN = np.nan

@@ -2,11 +2,11 @@
 
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.additions import additions_of
 from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
 from node.learning.spec.settings import Privacy
-from node.ml.ports import LearnerError
 
 RECIPE = {"label": {"kind": "numeric", "name": "y"}, "model": {"kind": "trees"}, "seed": 0, "time": "t"}
 

@@ -8,10 +8,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.holdout import held_out_mask
 from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
-from node.ml.ports import LearnerError
 
 KEY = bytes(32)
 RECIPE = {

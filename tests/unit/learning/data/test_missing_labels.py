@@ -7,6 +7,7 @@ import pyarrow as pa
 import pytest
 from pyarrow import csv, parquet
 
+from node.base.ml.ports import LearnerError
 from node.learning.data import streaming
 from node.learning.data.holdout import held_out_mask
 from node.learning.data.streaming import StreamedRows, read_or_stream
@@ -14,7 +15,6 @@ from node.learning.data.summary import summarize
 from node.learning.data.table import read_cells, read_rows
 from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.job import JobSpec
-from node.ml.ports import LearnerError
 
 ROWS = 400
 KEY = b"key"

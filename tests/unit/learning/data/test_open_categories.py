@@ -7,6 +7,7 @@ import numpy as np
 import onnxruntime
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.backends import export_model
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import features_of, statistics_of
@@ -20,7 +21,6 @@ from node.learning.spec.preprocessing import prepare, read_preprocessing, write_
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import combine, read_blob
 from node.learning.training.initial_model import prepare_from
-from node.ml.ports import LearnerError
 
 TOWN = {"kind": "categorical", "name": "town", "categories": ["York"], "open": True}
 

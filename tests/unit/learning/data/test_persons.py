@@ -12,13 +12,13 @@ import pyarrow.parquet as pq
 import pyreadstat
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import held_out_mask
 from node.learning.data.persons import with_persons
 from node.learning.data.summary import summarize
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_privacy
-from node.ml.ports import LearnerError
 
 ROW_LEVEL = {"epsilon": 4, "rounds": 1}
 RECIPE = {

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.data.ranges import outside_model, outside_recipe
 from node.learning.data.rows import Rows, transformed
@@ -20,7 +21,6 @@ from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Scaling, combine, write_blob
 from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
-from node.ml.ports import LearnerError
 
 A, B, C, D = (OrgId(name) for name in "abcd")
 INCOMES = [2000.0, 4000.0, 5000.0, 7000.0, 9000.0] * 4

@@ -5,6 +5,8 @@ import onnxruntime
 import pyarrow as pa
 import pytest
 
+from node.app.practice.study import _spelled_alike
+from node.base.ml.ports import LearnerError
 from node.learning.backends import export_model
 from node.learning.data.additions import additions_of, notes_on_additions
 from node.learning.data.table import read_rows
@@ -13,8 +15,6 @@ from node.learning.evaluation.predict import predict
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
-from node.local.study import _spelled_alike
-from node.ml.ports import LearnerError
 from tests.tools.coded_rows import LOGISTIC, TREES
 
 ZIPS = ["01067", "04109", "10115"]

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from node.app.tasks.builtin import validate
+from node.base.ml.ports import LearnerError
 from node.learning.data.dealing import deal_table
 from node.learning.data.holdout import Splitter
 from node.learning.data.summary import summarize
@@ -13,7 +14,6 @@ from node.learning.data.table import read_rows, read_table
 from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.job import JobSpec
 from node.learning.spec.split_rule import FOLLOWS_SPLIT, ByGroup, ByRow, ByTime, split_rule
-from node.ml.ports import LearnerError
 
 CYCLES = 60
 RECIPE = {

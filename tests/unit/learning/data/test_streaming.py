@@ -8,6 +8,7 @@ import pyarrow as pa
 import pytest
 from pyarrow import csv, parquet
 
+from node.base.ml.ports import LearnerError
 from node.learning.data import streaming
 from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.data.summary import summarize
@@ -18,7 +19,6 @@ from node.learning.spec.preprocessing import prepare
 from node.learning.spec.statistics import combine
 from node.learning.trees.features import features_of
 from node.learning.trees.table import open_table
-from node.ml.ports import LearnerError
 from node.tables import encoding
 from node.tables import parquet as parquet_reader
 

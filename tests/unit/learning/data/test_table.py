@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.features import features_of, statistics_of
 from node.learning.data.rows import MISSING, UNKNOWN, Rows
 from node.learning.data.table import read_rows
@@ -17,7 +18,6 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import combine
-from node.ml.ports import LearnerError
 
 COLUMNS = [
     {"kind": "numeric", "name": "age", "missing": [0, "?"]},

@@ -7,12 +7,12 @@ import pyarrow as pa
 import pytest
 from pyarrow import csv, parquet
 
+from node.base.ml.ports import LearnerError
 from node.learning.data import streaming
 from node.learning.data.summary import summarize
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.job import JobSpec
-from node.ml.ports import LearnerError
 
 ROWS = 400
 KEY = b"key"

@@ -5,10 +5,10 @@ import re
 
 import pytest
 
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 from node.cli.jobs.check import print_trial
 from node.learning.evaluation.dry_run import try_job
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 
 RECIPE = {
     "label": "ill",

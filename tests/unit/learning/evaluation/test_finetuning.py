@@ -11,6 +11,7 @@ from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
 from node.app.tasks.allowlist import local_learner
+from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.data.examples import read_rows
 from node.learning.data.features import features_of
@@ -29,7 +30,6 @@ from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
 from node.learning.training.model import predictions
 from node.learning.training.rescaling import rescaled
 from node.learning.worker import one_shot
-from node.ml.ports import LearnerError
 
 pytestmark = pytest.mark.slow
 

@@ -6,9 +6,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from sklearn.metrics import accuracy_score, f1_score, log_loss, roc_auc_score
 
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LearnerError
 from node.learning.metrics.formulas import evaluate, evaluate_classes, evaluate_numbers
-from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 
 
 @given(st.lists(st.tuples(st.integers(0, 1), st.integers(0, 10).map(lambda x: x / 10)), min_size=1, max_size=60))

@@ -9,6 +9,7 @@ from typer.testing import CliRunner
 
 from node.api import Member
 from node.app.tasks.allowlist import local_learner
+from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.data.codes import suspected_codes
 from node.learning.data.holdout import held_out_mask
@@ -22,7 +23,6 @@ from node.learning.evaluation.scoring import read_approved, report_on
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.worker import one_shot
-from node.ml.ports import LearnerError
 
 pytestmark = [pytest.mark.slow, pytest.mark.cpu_only]
 

@@ -10,12 +10,12 @@ from sklearn import metrics
 from typer.testing import CliRunner
 
 from node.api.training.validation import validate_file
+from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.evaluation.predict import columns_of, predict
 from node.learning.evaluation.scoring import report_on
 from node.learning.spec.modelfile import open_forest
 from node.learning.trees import outputs as forest_outputs
-from node.ml.ports import LearnerError
 from tests.tools.forests import CITIES, COLUMNS, LABELS, naive_margins, random_model_file, tree_recipe
 
 

@@ -10,11 +10,11 @@ import onnxruntime
 import pytest
 from onnxruntime.capi.onnxruntime_pybind11_state import InvalidArgument
 
+from node.base.ml.ports import LearnerError
 from node.learning.backends import export_model
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.spec.families import Feature
-from node.ml.ports import LearnerError
 
 CATEGORIES = ["Male", "New York", "Köln", "Straße", "12", "7", "7.0", "a", "A", "m²", "a.c", "None", "+A", "Οδός"]
 USUAL = {"kind": "Male", "plan": "basic", "age": 30.0, "smokes": 1.0}

@@ -8,8 +8,10 @@ import numpy as np
 import onnxruntime
 import pytest
 
-import node.local
+import node.app.practice
 from node.api import Member
+from node.app.practice.plan import read_scenario
+from node.base.ml.ports import LearnerError
 from node.learning.backends import export_model
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
@@ -18,8 +20,6 @@ from node.learning.program.loader import program_function
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
-from node.local.plan import read_scenario
-from node.ml.ports import LearnerError
 
 pytestmark = pytest.mark.slow
 
@@ -88,7 +88,7 @@ def test_the_graph_answers_what_predict_does(tmp_path, model, label):
 
 @pytest.mark.long
 async def test_the_graph_of_a_program_that_reads_images_takes_them(tmp_path):
-    data = Path(node.local.__file__).parent / "scenarios/digits/east.parquet"
+    data = Path(node.app.practice.__file__).parent / "scenarios/digits/east.parquet"
     recipe = json.dumps(
         {**read_scenario("digits").recipe, "model": {"kind": "program", "source": builtin_programs()["digits"]}}
     )

@@ -7,10 +7,10 @@ import pytest
 import torch
 
 from node.api import Member
+from node.base.ml.ports import LearnerError
 from node.learning.evaluation import outputs
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.spec.recipe import FILES_VARIABLE
-from node.ml.ports import LearnerError
 
 SOURCE = """
 import torch

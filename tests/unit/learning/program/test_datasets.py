@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 from sklearn.metrics import log_loss, roc_auc_score
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import split_holdout
 from node.learning.data.summary import summarize
@@ -17,7 +18,6 @@ from node.learning.program.loader import unload_program, variables_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.settings import Start
-from node.ml.ports import LearnerError
 
 HEADER = """
 import numpy as np

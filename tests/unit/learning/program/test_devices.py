@@ -10,6 +10,7 @@ import torch
 from torch import nn
 from torch.nn.utils.rnn import pack_sequence
 
+from node.base.ml.ports import DeviceError
 from node.learning.data.collation import to_device
 from node.learning.evaluation.dry_run import try_job
 from node.learning.program import devices
@@ -17,7 +18,6 @@ from node.learning.program.devices import describe_device, place, select_device
 from node.learning.program.instance import restart_program
 from node.learning.program.modes import training_mode
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
-from node.ml.ports import DeviceError
 from tests.tools.simulated_device import simulated
 
 pytestmark = pytest.mark.cpu_only

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from node.authoring.files.jobfile import with_program
+from node.app.authoring.files.jobfile import with_program
+from node.base.sandbox import requirements
+from node.base.sandbox.bundle import files_in
 from node.learning.data.examples import read_rows
 from node.learning.evaluation.dry_run import try_job
 from node.learning.program.instance import restart_program
 from node.learning.program.loader import config_of, unload_program
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
-from node.programs import requirements
-from node.programs.bundle import files_in
-from tests.unit.programs.test_bundle import write
+from tests.unit.base.sandbox.test_bundle import write
 
 DOCS = Path(__file__).resolve().parents[4] / "docs"
 TRAINING = {"training": {"epochs": 4, "batch_rows": 8, "optimiser": "adam", "learning_rate": 0.1}, "seed": 0}

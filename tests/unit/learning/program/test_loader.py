@@ -6,6 +6,8 @@ import numpy as np
 import pytest
 import torch
 
+from node.base.ml.normalization import NormLayer
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.data.summary import summarize
 from node.learning.evaluation.baseline import train_baseline
@@ -22,8 +24,6 @@ from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import load
 from node.learning.training.start_model import build_start_file, with_start_file
-from node.ml.normalization import NormLayer
-from node.ml.ports import LearnerError
 
 ADAPTED = """
 from torch import nn

@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 import torch
 
+from node.base.ml.ports import LearnerError
 from node.learning.backends.scaling import initial_model
 from node.learning.data.batches import Batches
 from node.learning.data.examples import read_rows
@@ -26,7 +27,6 @@ from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.settings import Start
 from node.learning.training.local import train_rounds
 from node.learning.training.start_model import with_start_file
-from node.ml.ports import LearnerError
 
 pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create", "ignore:.*fork:DeprecationWarning")
 

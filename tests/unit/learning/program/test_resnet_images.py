@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 from PIL import ExifTags, Image
 
+from node.base.sandbox.source import run_source
 from node.learning.program.catalog import builtin_programs
-from node.programs.source import run_source
 
 RAMP = np.tile(np.linspace(0, 1, 224), (224, 1))
 

@@ -11,11 +11,11 @@ from torch.nn.functional import cross_entropy
 from torch.utils.data import DataLoader, TensorDataset
 
 import lepton
+from node.base.ml.ports import LearnerError
 from node.learning.script import private_loop
 from node.learning.script.private_loop import MODEL_CHANGED, SETTINGS_CHANGED, PrivateLoop, never_failing
 from node.learning.training import private
 from node.learning.training.private import NoisyRound
-from node.ml.ports import LearnerError
 
 ROWS, NORM = 40, 0.5
 NOISY = NoisyRound(steps=3, max_grad_norm=NORM, deviation=2.0, divisor=ROWS)

@@ -2,9 +2,9 @@
 
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.families import FAMILIES, FLOWER, PROGRAM, SCRIPT, TABULAR, TREES, Feature, family_of
 from node.learning.spec.job import JobSpec
-from node.ml.ports import LearnerError
 
 ARRAYS = {"initial_arrays": "initial.npz"}
 SOURCE = {"kind": "program", "source": "pass"}

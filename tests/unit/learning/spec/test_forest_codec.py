@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 import safetensors.numpy
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.forest import LEAF, Feature, Forest, Tree
 from node.learning.spec.forest_codec import (
     FLOAT32_MAX,
@@ -21,7 +22,6 @@ from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.spec.trees import DEPTH_MAX
 from node.learning.trees.prediction import margins, predictions
 from node.learning.trees.summary import summarize
-from node.ml.ports import LearnerError
 from tests.tools.forests import (
     LABELS,
     naive_margins,

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.job import SPECS_CACHED_MAX, JobSpec
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, canonical_json
-from node.ml.ports import LearnerError
 
 PROGRAM = {"kind": "program", "source": "pass"}
 PRIVACY = {"epsilon": 2, "rounds": 3}

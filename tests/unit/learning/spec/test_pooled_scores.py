@@ -7,13 +7,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.base.ml.metrics import Evaluation
+from node.base.ml.pooling import SCORE_LIMBS, mean_of, weighted
+from node.base.ml.ports import LearnerError
+from node.base.ml.selection import Selection
 from node.core.averaging.sum.wide import from_slots, to_slots
 from node.engine.training.algorithms.score_slots import ScoreSlots
 from node.learning.spec.pooled_scores import ModelScores, PooledScores
-from node.ml.metrics import Evaluation
-from node.ml.pooling import SCORE_LIMBS, mean_of, weighted
-from node.ml.ports import LearnerError
-from node.ml.selection import Selection
 
 DICE = Selection("dice", maximize=True)
 SCORES = st.one_of(st.just(0.0), st.floats(1e-20, 1e30), st.floats(-1e30, -1e-20))

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, canonical_json
-from node.ml.ports import LearnerError
 
 GOOD: dict[str, Any] = {
     "label": "ill",

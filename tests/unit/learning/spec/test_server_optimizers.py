@@ -4,12 +4,12 @@ import numpy as np
 import pytest
 import torch
 
+from node.base.ml.normalization import Span
+from node.base.ml.ports import LearnerError
 from node.core.averaging.fedavg import Application, Buffers
 from node.core.averaging.sum import Layout, Total
 from node.learning.spec.server_optimizers import OptimizerState, optimizer_of, term_of
 from node.ledger.contracts.training.aggregation import OptimizerTerm
-from node.ml.normalization import Span
-from node.ml.ports import LearnerError
 from tests.tools.averaging import SEED, encode_update, reduced
 from tests.tools.server_optimizers import server_steps
 

@@ -11,12 +11,12 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import BLOB_BYTES_MAX, Moments, combine, mean_and_scale, moments, write_blob
-from node.ml.ports import LearnerError
 
 A, B, C = OrgId("a"), OrgId("b"), OrgId("c")
 

@@ -16,6 +16,7 @@ import pytest
 import safetensors.numpy
 import torch
 
+from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.data.batches import batches_of
 from node.learning.data.features import features_of, statistics_of
@@ -30,7 +31,6 @@ from node.learning.training.initialization import initial_parameters
 from node.learning.training.model import predictions, train
 from node.learning.training.optimizers import Adam, Sgd
 from node.learning.worker.process import Worker
-from node.ml.ports import LearnerError
 
 HIDDEN = {"kind": "mlp", "hidden": [5, 3]}
 ROWS = "".join(f"{20 + row},{'fm'[row % 2]},{int(row > 15)}\n" for row in range(30))

@@ -7,6 +7,7 @@ import pytest
 import torch
 from torch import nn
 
+from node.base.ml.ports import LearnerError
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.evaluation.scoring import report_on
@@ -18,7 +19,6 @@ from node.learning.training.flat_vector import dump
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import load
 from node.learning.training.start_model import with_start_file
-from node.ml.ports import LearnerError
 from tests.unit.learning.training.test_versions import _process_for_programs, recipe  # noqa: F401
 
 

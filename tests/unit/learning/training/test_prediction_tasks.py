@@ -10,6 +10,7 @@ from sklearn.datasets import load_diabetes, load_wine
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.preprocessing import StandardScaler
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.features import rows_to_train_on
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
@@ -17,7 +18,6 @@ from node.learning.evaluation.predict import columns_of, judge, predict
 from node.learning.metrics.formulas import evaluate_classes, evaluate_numbers
 from node.learning.spec.job import JobSpec
 from node.learning.worker.process import Worker
-from node.ml.ports import LearnerError
 
 CULTIVARS = ("barolo", "grignolino", "barbera")
 WINES = {"kind": "categorical", "name": "cultivar", "categories": CULTIVARS}

@@ -8,6 +8,8 @@ import pytest
 import torch
 from opacus.accountants import PRVAccountant
 
+from node.base.ml.accounting import cost_of, epsilon_of, noise_multiplier
+from node.base.ml.ports import LearnerError
 from node.core.averaging.fedavg import flat
 from node.core.averaging.sum import Layout
 from node.learning.data.examples import read_rows
@@ -21,8 +23,6 @@ from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
 from node.learning.training.private import gaussian_noise
-from node.ml.accounting import cost_of, epsilon_of, noise_multiplier
-from node.ml.ports import LearnerError
 from tests.tools.averaging import SEED, encode_update, values_of
 
 NORM, ROWS = 0.5, 40

@@ -9,8 +9,9 @@ import numpy as np
 import onnxruntime
 import pytest
 
-from node.authoring.drafts.job import draft_from_rows
-from node.authoring.files.jobfile import read_proposal
+from node.app.authoring.drafts.job import draft_from_rows
+from node.app.authoring.files.jobfile import read_proposal
+from node.base.ml.ports import LearnerError
 from node.learning.backends import export_model
 from node.learning.data.features import features_of, labels_of
 from node.learning.data.table import read_rows
@@ -25,7 +26,6 @@ from node.learning.spec.private_rate import with_private_rate
 from node.learning.spec.statistics import combine
 from node.learning.training.local import train_rounds
 from node.learning.training.model import predictions
-from node.ml.ports import LearnerError
 
 RECIPE = {
     "label": "ill",

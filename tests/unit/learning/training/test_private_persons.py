@@ -8,6 +8,7 @@ import pytest
 import torch
 from torch import nn
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
 from node.learning.data.holdout import split_holdout
@@ -26,7 +27,6 @@ from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
 from node.learning.training.private_persons import PersonGroups
 from node.learning.training.start_model import with_start_file
-from node.ml.ports import LearnerError
 
 NORM, RATE, EPOCHS, PERSONS, KEY = 0.3, 0.5, 2, 30, b"key"
 PRIVACY = {"epsilon": 4, "max_grad_norm": NORM, "rounds": 2, "unit": "patient_id"}

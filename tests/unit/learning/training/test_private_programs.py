@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import torch
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.batches import Batches
 from node.learning.data.datasets import Examples, Pairs
 from node.learning.evaluation.dry_run import try_job
@@ -23,7 +24,6 @@ from node.learning.training.start_model import with_start_file
 from node.learning.worker.messages import TrainReply
 from node.learning.worker.output_checks import checked_training
 from node.learning.worker.process import Worker
-from node.ml.ports import LearnerError
 
 FEATURES = np.random.default_rng(0).standard_normal((12, 2), np.float32)
 LABELS = np.arange(12) % 2.0

@@ -5,13 +5,13 @@ import json
 import numpy as np
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import Scaling
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
 from node.learning.training.start_model import with_start_file
-from node.ml.ports import LearnerError
 
 FEATURES = np.random.default_rng(0).standard_normal((20, 1), np.float32)
 LABELS = (FEATURES[:, 0] > 0).astype(float)

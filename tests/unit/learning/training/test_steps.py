@@ -5,7 +5,8 @@ import json
 import numpy as np
 import pytest
 
-from node.authoring.files.job_forms import JobForm
+from node.app.authoring.files.job_forms import JobForm
+from node.base.ml.ports import LearnerError
 from node.learning.backends.scaling import initial_model
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
@@ -15,7 +16,6 @@ from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import waived_protections
 from node.learning.training.local import train_rounds
 from node.learning.training.start_model import with_start_file
-from node.ml.ports import LearnerError
 from tests.unit.learning.training.test_private import NORM, ROWS, committed, write_rows
 
 SETTINGS = {"batch_rows": 5, "optimiser": "sgd", "learning_rate": 1}

@@ -8,8 +8,10 @@ import onnxruntime
 import pytest
 import torch
 
-from node.authoring.drafts.job import JobDraftError, draft_from_rows
-from node.authoring.files.jobfile import terms_from_file
+from node.app.authoring.drafts.job import JobDraftError, draft_from_rows
+from node.app.authoring.files.jobfile import terms_from_file
+from node.base.ml.ports import LearnerError
+from node.base.ml.selection import published_steps
 from node.base.types import OrgId
 from node.learning.backends import export_model
 from node.learning.data.examples import read_rows
@@ -26,8 +28,6 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.statistics import combine
 from node.learning.training.cox import cox_loss
-from node.ml.ports import LearnerError
-from node.ml.selection import published_steps
 
 RECIPE = {
     "label": {"kind": "survival", "name": "T", "event": "E"},

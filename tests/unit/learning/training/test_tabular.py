@@ -11,6 +11,7 @@ import torch
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.base.ml.ports import LearnerError
 from node.learning.backends import export_model
 from node.learning.data.features import features_of, statistics_of, training_data
 from node.learning.data.rows import Rows
@@ -26,7 +27,6 @@ from node.learning.training.embedding import PiecewiseLinear
 from node.learning.training.initialization import initial_parameters
 from node.learning.training.local import train_rounds
 from node.learning.training.model import predictions
-from node.ml.ports import LearnerError
 
 NUMBER = {"kind": "numeric", "name": "x", "range": [-5, 5]}
 DATE = {"kind": "date", "name": "at", "parts": ["month", "weekday", "hour"]}

@@ -6,6 +6,7 @@ import pytest
 import safetensors.torch
 import torch
 
+from node.base.ml.ports import LearnerError
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
@@ -15,7 +16,6 @@ from node.learning.program.loader import build, unload_program
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training import start_model
-from node.ml.ports import LearnerError
 
 HEADER = """
 import torch

@@ -12,6 +12,7 @@ import pytest
 from scipy.special import expit, softmax
 from sklearn.metrics import log_loss, root_mean_squared_error
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.families import WEIGHT_MAX, WEIGHT_MIN
 from node.learning.spec.forest import LEAF, Forest
 from node.learning.spec.forest_codec import encode_forest, encode_tree, forest_of
@@ -20,7 +21,6 @@ from node.learning.trees.layout import Layout
 from node.learning.trees.prediction import margins
 from node.learning.trees.state import decode_state
 from node.learning.trees.words import REAL_WORDS, encode_reals, exact_sum
-from node.ml.ports import LearnerError
 from tests.tools.forests import tree_preprocessing, tree_recipe
 from tests.tools.growth import SMALL, TASKS, mixed_problem, problem_of, uniform
 from tests.tools.naive_boosting import naive_boosting

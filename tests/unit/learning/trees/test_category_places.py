@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from node.authoring.files.jobfile import RECIPE_BYTES_MAX
+from node.app.authoring.files.jobfile import RECIPE_BYTES_MAX
 from node.learning.data.features import statistics_of
 from node.learning.data.table import read_rows
 from node.learning.spec.open_categories import NAME_BYTES_MAX, limits_of, union

@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.trees import edges
-from node.ml.ports import LearnerError
 from tests.tools.growth import uniform
 
 BINS = 32

@@ -6,6 +6,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.table import read_rows
 from node.learning.spec.forest import Feature, feature_names
 from node.learning.spec.job import JobSpec
@@ -14,7 +15,6 @@ from node.learning.spec.statistics import Scaling
 from node.learning.trees.features import features_of
 from node.learning.trees.matrix import matrix_of
 from node.learning.trees.table import table_of
-from node.ml.ports import LearnerError
 
 COLUMNS = [
     {"kind": "numeric", "name": "x", "missing": ["?"]},

@@ -7,6 +7,7 @@ import onnxruntime
 import pytest
 from typer.testing import CliRunner
 
+from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.backends import export_model
 from node.learning.spec.families import Feature
@@ -14,7 +15,6 @@ from node.learning.spec.forest_codec import encode_forest, forest_of
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.trees.prediction import margins
-from node.ml.ports import LearnerError
 from tests.tools.forests import random_model_file, tree_recipe
 from tests.tools.growth import WAVY_CONSTRAINTS, mixed_problem, problem_of, steps_of, wavy_problem
 

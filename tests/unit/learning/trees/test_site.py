@@ -5,12 +5,12 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN
 from node.learning.spec.forest_codec import encode_forest
 from node.learning.trees.boosting import Boosting
 from node.learning.trees.site import Site
 from node.learning.trees.state import decode_state, encode_state
-from node.ml.ports import LearnerError
 from tests.tools.growth import TASKS, mixed_problem, uniform
 
 

@@ -5,10 +5,10 @@ import math
 import numpy as np
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN
 from node.learning.trees.elementary import exp, log
 from node.learning.trees.words import INTEGER_LIMIT, Total, encode_integers, encode_reals, exact_sum
-from node.ml.ports import LearnerError
 from tests.tools.growth import uniform
 
 

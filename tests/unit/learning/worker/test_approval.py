@@ -6,6 +6,8 @@ import json
 import pytest
 
 from node.app.jobs.stored_model import require_job_model
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.extra_files import ExtraFiles
 from node.learning.program.catalog import builtin_programs
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
@@ -13,8 +15,6 @@ from node.learning.spec.preprocessing import prepare, write_preprocessing
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import Scaling
 from node.learning.worker.learner import ProcessLearner
-from node.ml.ports import LearnerError
-from node.programs.extra_files import ExtraFiles
 
 JOB = bytes(32)
 PERCEPTRON = builtin_programs()["perceptron"]

@@ -7,6 +7,9 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
+from node.base.ml.metrics import Evaluation
+from node.base.ml.ports import LOCAL_BYTES_MAX
+from node.base.sandbox.framing import FrameError
 from node.learning.spec.settings import PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.worker.messages import (
@@ -17,9 +20,6 @@ from node.learning.worker.messages import (
     TrainReply,
     read_reply,
 )
-from node.ml.metrics import Evaluation
-from node.ml.ports import LOCAL_BYTES_MAX
-from node.programs.framing import FrameError
 
 GOOD = [
     ({"kind": "progress", "parts": [], "line": "epoch 1 of 2"}, TrainReply),

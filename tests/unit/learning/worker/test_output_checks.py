@@ -6,12 +6,12 @@ import random
 
 import pytest
 
+from node.base.ml.ports import LearnerError
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import Scaling, write_blob
 from node.learning.worker.output_checks import check_statistics, prepared_model
-from node.ml.ports import LearnerError
 
 AGE = {"kind": "numeric", "name": "age", "range": [0, 120]}
 TOWN = {"kind": "categorical", "name": "town", "categories": ["south", "north"]}

@@ -7,13 +7,13 @@ import numpy as np
 import pytest
 import torch
 
+from node.base.ml.accounting import noise_multiplier
 from node.learning.data.persons import is_published_count, with_persons
 from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
 from node.learning.training import private
 from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
-from node.ml.accounting import noise_multiplier
 
 ROWS, PERSONS = 120, 40
 RESULTS = ["negative", "positive", "unclear", "pending"]

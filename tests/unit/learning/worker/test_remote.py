@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from node.base.clusters import STARTED_LINE, queue_note
+from node.base.ml.ports import LearnerError
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.trees.boosting import Boosting
 from node.learning.trees.site import Site
@@ -17,7 +18,6 @@ from node.learning.worker.launch import Launch
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import StatisticsReply, StatisticsRequest
 from node.learning.worker.remote import HostSettings, RemoteWorker
-from node.ml.ports import LearnerError
 from tests.tools.tree_jobs import HEADER, tree_recipe, tree_rows
 
 

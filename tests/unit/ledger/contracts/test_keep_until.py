@@ -4,12 +4,12 @@ import tomllib
 
 import pytest
 
-from node.authoring.files.job_proposal import JobFileError
-from node.authoring.files.jobfile import JobFile, read_job_file
-from node.authoring.files.studyfile import StudyFileError, read_study_file, study_text
+from node.app.authoring.files.job_proposal import JobFileError
+from node.app.authoring.files.jobfile import JobFile, read_job_file
+from node.app.authoring.files.studyfile import StudyFileError, read_study_file, study_text
+from node.app.text.keep_until import last_day
+from node.app.text.timestamps import DAY_MS
 from node.base.codec import decode, encode
-from node.common.keep_until import last_day
-from node.common.timestamps import DAY_MS
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import BAD_PAYLOAD, Rejected

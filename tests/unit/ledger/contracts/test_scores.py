@@ -4,8 +4,8 @@ import random
 
 import pytest
 
+from node.base.ml.selection import Selection
 from node.ledger.contracts.training.scores import compare, published_score
-from node.ml.selection import Selection
 
 AUC = Selection("auc", True, (0, 1))
 

@@ -6,6 +6,7 @@ from itertools import permutations
 
 import pytest
 
+from node.base.ml.selection import UNDEFINED_STEPS
 from node.base.ports import Writes
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Rejected
@@ -44,7 +45,6 @@ from node.ledger.contracts.training import (
     upgrade_helps,
 )
 from node.ledger.protocol import LATEST
-from node.ml.selection import UNDEFINED_STEPS
 from node.testing.contract_bench import ContractBench
 
 LENGTH = 2000

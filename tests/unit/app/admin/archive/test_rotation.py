@@ -11,8 +11,8 @@ from node.app.admin.doctor import Severity, examine
 from node.app.admin.doctor.gather import read_member
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import read_settings
+from node.app.text.timestamps import DAY_MS
 from node.cli.main import lepton
-from node.common.timestamps import DAY_MS
 from node.edge.storage.keys import KeyName, write_key
 
 

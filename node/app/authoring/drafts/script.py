@@ -1,0 +1,477 @@
+"""Drafts a job from a training script: a job file, a folder program with a copy of it, and its initial model."""
+
+import os
+import re
+import sys
+import tempfile
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from node.app.authoring.drafts.pooled import pooled_lines
+from node.app.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
+from node.app.authoring.drafts.script_pins import declared_pins
+from node.app.authoring.drafts.script_privacy import PRIVATE_NOTES, privacy_lines
+from node.app.authoring.drafts.script_sources import (
+    has_code,
+    opened_code,
+    read_by_script,
+    requirements_of,
+    script_sources,
+)
+from node.app.authoring.drafts.script_sums import Trace, buffers_from_sums, sums_lines, sums_notes, without_buffers
+from node.app.authoring.drafts.sixteen_bits import SixteenBits, suits_sixteen_bits, try_round
+from node.app.authoring.drafts.variables import variable_notes
+from node.app.text.units import counted
+from node.base.messages import Message
+from node.base.ml.metrics import REPORTED_ROWS_MIN
+from node.base.ml.selection import evident_selection
+from node.base.sandbox.bundle import SINGLE_FILE, pack, read_text
+from node.base.sandbox.dataset_cache import cache_variables
+from node.base.sandbox.environments import Environment, Interpreter
+from node.base.sandbox.pins import PINS_FILE, version_warnings
+from node.base.sandbox.requirements import OWN_PACKAGES, Packages
+from node.learning.adapter.results import numbers_in
+from node.learning.script import torchrun
+from node.learning.script.environment import (
+    ALWAYS_WRAPPED,
+    UNWRAPPED_SETTING,
+    UNWRAPPED_SINCE,
+    WRAPPED_VARIABLE,
+    ScriptError,
+)
+from node.learning.script.kept import MODULES_OF_LAST_ROUND
+from node.learning.script.layout import (
+    DATA_PLACEHOLDER,
+    LAYOUT_FILE,
+    SCRIPT_FOLDER,
+    VERSION,
+    VERSION_SETTING,
+    WORKING_FILES_SETTING,
+)
+from node.learning.script.private_jobs import require_same_privacy
+from node.learning.script.process import PYTHON_VARIABLE, Introduction, ScriptProcess, link_files, metrics_in
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN
+from node.learning.spec.variables import ROUNDS_VARIABLE
+
+_ENTRY: Final = f'''"""Runs the script in {SCRIPT_FOLDER}/, whose model has the tensors in {LAYOUT_FILE}."""
+
+from node.learning.script.program import ScriptProgram
+
+script = ScriptProgram(__file__)
+build_model, load_data, train, evaluate = script.build_model, script.load_data, script.train, script.evaluate
+loss, predict = script.loss, script.predict
+'''
+_NAMES_SHOWN_MAX: Final = 4
+_RANKS_NOTE: Final = (
+    "The script uses torch.distributed or Accelerate, so each member runs it on as many ranks as its `workers`."
+)
+_PATH_OPTION: Final = re.compile(r"(dir|directory|folder|path|root|(?<!pro)file)s?$", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class ScriptDraft:
+    """What the proposer should review."""
+
+    rounds: int
+    program: Path
+    files: tuple[str, ...]
+    """The script's files and the extra ones, which the participants will receive."""
+    arguments: tuple[str, ...]
+    notes: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _Run:
+    """What a script showed up to its first evaluation."""
+
+    facts: Introduction
+    initial: bytes
+    metrics: dict[str, float]
+    loaded: list[Path]
+    """The files of the modules that it imported."""
+    read: set[Path]
+    trace: Trace
+    sixteen_bits: SixteenBits | None
+    needs_torchrun: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Copy:
+    """The code that the participants receive."""
+
+    sources: dict[str, str]
+    """Each file's text, by its path relative to the script."""
+    origins: list[Path]
+    requirements: Sequence[str]
+    configs: Sequence[str]
+    """The sources that Hydra read."""
+    unsent: Sequence[str]
+    """Other files that the script read."""
+
+
+def draft_script(
+    script: Path,
+    out: Path,
+    data: Path,
+    arguments: Sequence[str] = (),
+    *,
+    files: Sequence[Path] = (),
+    force: bool = False,
+    name: str = "",
+    purpose: str = "",
+    runs_unedited: bool = False,
+    sites: Sequence[Path] = (),
+    environment: Environment | None = None,
+    protocol: int | None = None,
+    epsilon: float | None = None,
+    chooses_bits: bool = False,
+) -> ScriptDraft:
+    """Write the job file `out`, and its program and initial model next to it. Raises `ExplainedError`, `OSError`.
+
+    This runs the script without a sandbox, up to its loop, and evaluates the initial model. With `runs_unedited`, a
+    job without an evident metric selects no best model, instead of asking the user to name one. `sites` are all the
+    data paths as the user wrote them, if `data` is not the only one. `environment` is where the script runs.
+    `protocol` is the network's version, if it is known. With `epsilon`, the job is differentially private.
+    Otherwise, `chooses_bits` gives a large model 16-bit updates, for which the script also trains one round.
+    """
+
+    def needs_trial(initial: bytes) -> bool:
+        return chooses_bits and epsilon is None and suits_sixteen_bits(initial, protocol)
+
+    if script.suffix != ".py" or not script.is_file():
+        raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
+    draft = DraftFiles.plan(out, files=[path for path in files if not has_code(path)], data=data, force=force)
+    script, sites, data = script.resolve(), sites or [data], data.resolve()
+    code = opened_code(script, arguments, filter(has_code, files), data)
+    words, doubts = portable_arguments(arguments, [*sites, data], {**code, **draft.extra})
+    interpreter = None if environment is None else environment.inspect()
+    packages = OWN_PACKAGES if interpreter is None else interpreter.packages
+    pins, pin_notes = declared_pins(script)
+    variables = {} if protocol is None or protocol >= UNWRAPPED_SINCE else {WRAPPED_VARIABLE: ALWAYS_WRAPPED}
+    with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
+        try:
+            run = _run_as_needed(
+                script, words, data, {**code, **draft.extra}, Path(scratch), interpreter, variables, needs_trial
+            )
+        except ScriptError as error:
+            raise ScriptError("\n".join([str(error), *doubts])) from error
+        require_same_privacy(is_job_private=epsilon is not None, is_script_private=run.facts.is_private)
+        copy = _copy_code(script, run, data, code, draft.extra, packages)
+        program = _program_files(copy, run.facts, pins)
+        # A private job selects no best model, so it needs no evident metric.
+        recipe, metric_note = _recipe_lines(run.facts, run.metrics, runs_unedited=runs_unedited or run.facts.is_private)
+        config = _model_config(script, words, code, copy, run)
+        notes = [*_run_notes(run, copy, metric_note), *doubts, *_variable_notes(copy, draft.extra, words)]
+        if torchrun.SETTING in config and epsilon is None:
+            notes.append(_RANKS_NOTE)
+        lines = [
+            *_header_lines(script, draft, notes),
+            *_terms_lines(name or script.stem, purpose, run, protocol),
+            *privacy_lines(epsilon),
+            "\n[recipe]",
+            *recipe,
+            f"\n{draft.model_table(**config)}",
+            *sums_lines(run.trace),
+        ]
+        (arrays := Path(scratch, "initial")).write_bytes(run.initial)
+        draft.write("\n".join(lines), program, arrays, copy.origins)
+    # These describe this machine, so they stay out of the job file.
+    notes += [*_examples_notes(run.facts), *pin_notes, *version_warnings(pack(SINGLE_FILE, program), packages)]
+    return ScriptDraft(run.facts.default, draft.program, (*copy.sources, *draft.extra), tuple(words), tuple(notes))
+
+
+def _copy_code(
+    script: Path, run: _Run, data: Path, code: Mapping[str, Path], extra: Mapping[str, Path], packages: Packages
+) -> _Copy:
+    modules = script_sources(script, [*run.loaded, *code.values()])
+    requirements = requirements_of(modules, run.loaded, packages)
+    # An extra file from elsewhere appears next to the script, not where the script has read it.
+    known = [data, *code.values(), *(path for path in extra.values() if script.parent in path.parents)]
+    unknown = [path for path in run.read if not any(map(path.is_relative_to, known))]
+    configs, unsent = read_by_script(script, modules, unknown)
+    origins = {path: script.parent / path for path in (*modules, *configs)} | dict(code)
+    sources = {path: read_text(origin) for path, origin in sorted(origins.items())}
+    return _Copy(sources, list(origins.values()), requirements, configs, unsent)
+
+
+def _program_files(copy: _Copy, facts: Introduction, pins: Sequence[str]) -> dict[str, str]:
+    files = {SINGLE_FILE: _ENTRY, LAYOUT_FILE: facts.layout.encode(), "requirements.txt": "\n".join(copy.requirements)}
+    if pins:
+        files[PINS_FILE] = "\n".join(pins)
+    return files | {os.path.normpath(f"{SCRIPT_FOLDER}/{path}"): text for path, text in copy.sources.items()}
+
+
+def _model_config(
+    script: Path, words: Sequence[str], code: Mapping[str, Path], copy: _Copy, run: _Run
+) -> dict[str, object]:
+    config: dict[str, object] = {"script": script.name, "arguments": words, VERSION_SETTING: VERSION}
+    if run.facts.removes_data_parallel:
+        config[UNWRAPPED_SETTING] = True
+    if code:
+        config[WORKING_FILES_SETTING] = sorted(code)
+    if torchrun.uses_process_group(copy.sources.values()):
+        config[torchrun.SETTING] = torchrun.REQUIRED if run.needs_torchrun else torchrun.OPTIONAL
+    return config
+
+
+def _header_lines(script: Path, draft: DraftFiles, notes: Sequence[str]) -> list[str]:
+    return [
+        *comment(f"{HEADER.removeprefix('# ')}the training script {to_toml(script.name)}."),
+        *(line for note in notes for line in comment(note, "- ")),
+        "#",
+        *comment(
+            f"The job runs the copy in {draft.program.name}/, and starts from the model in {draft.arrays.name}. "
+            "After you change the script, or an argument that affects that model, draft it again with --force."
+        ),
+    ]
+
+
+def _terms_lines(title: str, purpose: str, run: _Run, protocol: int | None) -> list[str]:
+    encoding = {} if run.sixteen_bits is None else run.sixteen_bits.settings
+    return [
+        f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {run.facts.default}",
+        DEADLINE_LINE,
+        *pooled_lines([] if run.facts.is_private else list(run.metrics), protocol),
+        '\n[aggregation]\nsecure = "auto"',
+        *(f"{name} = {to_toml(value)}" for name, value in encoding.items()),
+    ]
+
+
+def _run_as_needed(
+    script: Path,
+    words: Sequence[str],
+    data: Path,
+    files: Mapping[str, Path],
+    scratch: Path,
+    interpreter: Interpreter | None,
+    variables: Mapping[str, str],
+    needs_trial: Callable[[bytes], bool],
+) -> _Run:
+    """Prefer plain Python: under torchrun, many scripts ask for NCCL, which needs a GPU."""
+
+    def run_as_rank() -> _Run:
+        print("lepton: the script uses torch.distributed, so it is tried again as under torchrun", file=sys.stderr)
+        (folder := scratch / "torchrun").mkdir()
+        run = _run_to_loop(
+            script, words, data, files, folder, interpreter, {**variables, **torchrun.rank_variables(0, 1)}, needs_trial
+        )
+        return replace(run, needs_torchrun=True)
+
+    try:
+        run = _run_to_loop(script, words, data, files, scratch, interpreter, variables, needs_trial)
+    except ScriptError as plain:
+        if not torchrun.uses_process_group(script_sources(script, ()).values()):
+            raise
+        try:
+            return run_as_rank()
+        except ScriptError as error:
+            if str(error) == str(plain) or torchrun.is_missing_variable(str(plain)):
+                raise
+            raise ScriptError(f"Under plain Python: {plain}\nAs one rank under torchrun: {error}") from error
+    if run.facts.has_process_group and torchrun.uses_process_group(script_sources(script, run.loaded).values()):
+        # Only a rank's tensors have the same names with any number of ranks.
+        return run_as_rank()
+    return run
+
+
+def _run_to_loop(
+    script: Path,
+    words: Sequence[str],
+    data: Path,
+    files: Mapping[str, Path],
+    scratch: Path,
+    interpreter: Interpreter | None,
+    added: Mapping[str, str],
+    needs_trial: Callable[[bytes], bool],
+) -> _Run:
+    environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
+    environment |= added
+    if interpreter is not None:
+        environment = interpreter.activate(environment, scratch / "packages")
+        environment[PYTHON_VARIABLE] = str(interpreter.python)
+
+    def start(variables: Mapping[str, str]) -> ScriptProcess:
+        # No run may find what an earlier one has cached.
+        temporary = tempfile.mkdtemp(prefix="", dir=scratch)
+        (folder := Path(temporary, "outputs")).mkdir()
+        link_files({name: str(path) for name, path in files.items()}, folder)
+        caches = {"TMPDIR": temporary, **cache_variables(Path(temporary))}
+        return ScriptProcess(script, words, str(data), {**environment, **caches, **variables}, folder)
+
+    process = start({})
+    try:
+        trace = Trace.of(process)
+        _, (initial, modules) = process.call({"do": "initial"})
+        reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [initial, b""])
+        if process.introduction.is_private:
+            process.call({"do": "check-private"})
+        _, (read,) = process.call({"do": "read-files"})
+        sixteen_bits = None
+        if not process.introduction.is_private and needs_trial(initial):
+            sixteen_bits = try_round(process, initial)
+    finally:
+        process.stop()
+    loaded = [Path(file) for file in os.fsdecode(modules).split("\n")]
+    opened = {Path(os.path.realpath(file)) for file in os.fsdecode(read).split("\0") if file}
+    layout = replace(process.introduction.layout, same=trace.same)
+    layout, initial = without_buffers(layout, initial, buffers_from_sums(trace, start, scratch))
+    return _Run(
+        replace(process.introduction, layout=layout), initial, metrics_in(reply), loaded, opened, trace, sixteen_bits
+    )
+
+
+def portable_arguments(
+    arguments: Sequence[str], data: Sequence[Path], extra: Mapping[str, Path]
+) -> tuple[list[str], list[str]]:
+    """Replace paths to the data or to extra files with ones that work at every member. Also returns notes.
+
+    A bare name, as in `--dataset digits`, may not be a path. It counts as one only if `data` spells it the same way.
+    """
+    places = [*extra.items(), *((DATA_PLACEHOLDER, path.resolve()) for path in data)]
+    words, notes = list(arguments), list[str]()
+    for at, word in enumerate(arguments):
+        option, equals, value = word.partition("=") if "=" in word and not os.path.exists(word) else ("", "", word)
+        # Hydra's overrides may quote a value.
+        quote = value[0] if equals and re.fullmatch(r"""(["']).+\1""", value) else ""
+        value = value.removeprefix(quote).removesuffix(quote)
+        if not value or not os.path.exists(value):
+            continue
+        path = Path(value).resolve()
+        if (found := next((pair for pair in places if path.is_relative_to(pair[1])), None)) is None:
+            continue
+        flag = arguments[at - 1] if at and not equals and re.fullmatch("-[^=]+", arguments[at - 1]) else ""
+        is_path = "/" in value or value in (".", "..") or (path.is_file() and "." in value)
+        if found[0] == DATA_PLACEHOLDER and not is_path and not _PATH_OPTION.search(option or flag):
+            shown = f"`{flag} {word}`" if flag else f"`{word}`"
+            if Path(value) not in data:
+                notes.append(
+                    Message.note(
+                        "argument-kept",
+                        "The argument {argument} stays as it is. If it is your data's path, write ./{value} in it.",
+                        argument=shown,
+                        value=value,
+                    )
+                )
+                continue
+            notes.append(
+                Message.warning(
+                    "argument-replaced",
+                    "in the argument {argument}, each member's data path replaces {value}. If it is a name and not a "
+                    "path, keep it by giving --data as an absolute path. Otherwise, write ./{value} in the argument.",
+                    argument=shown,
+                    value=value,
+                )
+            )
+        place, slash = Path(found[0], path.relative_to(found[1])).as_posix(), "/" if value.endswith("/") else ""
+        words[at] = f"{option}{equals}{quote}{place}{slash}{quote}"
+    return words, notes
+
+
+def _recipe_lines(
+    facts: Introduction, metrics: Mapping[str, float], *, runs_unedited: bool = False
+) -> tuple[list[str], str]:
+    """The lines of `[recipe]`, and a note on the job's result."""
+    if not facts.evaluates:
+        return ["held_out = false"], "The script passes no `evaluate`, so the job's result is the last round's model."
+    lines = ["held_out = true  # the script's own validation data"]
+    example = 'metric = { name = "accuracy", direction = "maximize", range = [0, 1] }'
+    if "loss" in numbers_in(metrics):
+        if not facts.is_private:
+            lines += ["# To select the best model by another of the script's metrics:", f"# {example}"]
+        return lines, "The job's result is the model with the lowest validation loss."
+    if (selection := evident_selection(metrics)) is not None:
+        direction, best = ("maximize", "highest") if selection.maximize else ("minimize", "lowest")
+        lines.append(f'metric = {{ name = {to_toml(selection.name)}, direction = "{direction}" }}')
+        return lines, f"The job's result is the model with the {best} `{selection.name}`."
+    if runs_unedited:
+        return ["held_out = false"], (
+            Message.of(
+                "Lepton cannot tell whether higher or lower is better for {metrics}, so the result is the last round's "
+                "model, and the scores are only in the script's output. To select the best model, return a `loss` from "
+                "`evaluate`, or run `{lepton job new} --script` and set `metric` in the job file.",
+                metrics=_listed(list(metrics)),
+            )
+        )
+    return [*lines, f"# {example}"], f"Set `metric` in the job file to one of the script's: {_listed(list(metrics))}."
+
+
+def _run_notes(run: _Run, copy: _Copy, metric_note: str) -> list[str]:
+    result_notes = PRIVATE_NOTES if run.facts.is_private else (metric_note, *_publishing_notes(run.facts))
+    return [
+        *_model_notes(run.facts),
+        *([] if run.sixteen_bits is None else [run.sixteen_bits.note]),
+        *result_notes,
+        *_file_notes(copy.configs, copy.unsent),
+        *sums_notes(run.trace, run.facts.layout.from_sums),
+    ]
+
+
+def _variable_notes(copy: _Copy, extra: Mapping[str, Path], words: Sequence[str]) -> list[str]:
+    settings = [path.read_text(errors="replace") for path in extra.values() if path.suffix in (".yaml", ".yml")]
+    return list(variable_notes([*copy.sources.values(), *settings, *words]))
+
+
+def _examples_notes(facts: Introduction) -> list[str]:
+    if facts.examples >= CATEGORY_ROWS_MIN:
+        return []
+    return [f"A member needs at least {CATEGORY_ROWS_MIN} training examples, but you have {facts.examples}."]
+
+
+def _model_notes(facts: Introduction) -> list[str]:
+    layout = facts.layout
+    averaged = f"{counted(len(layout.parameters), 'parameter tensor')} and {counted(len(layout.buffers), 'buffer')}"
+    notes = [f"The members average {averaged}. Every participant receives your initial values of them."]
+    if layout.frozen is not None:
+        notes.append("Frozen parameters are never sent, and must be identical at every member.")
+    if layout.excluded:
+        notes.append(
+            Message.note(
+                "tensors-excluded",
+                "These stay at each member, because of `exclude`: {tensors}.",
+                tensors=_listed(layout.excluded),
+            )
+        )
+    if facts.keeps_modules and facts.end_with == "best":
+        notes.append(MODULES_OF_LAST_ROUND)
+    unaveraged = [name for name in layout.unaveraged if name not in layout.from_sums]
+    if names := [name for name in unaveraged if not name.endswith("num_batches_tracked")]:
+        notes.append(
+            Message.note(
+                "tensors-not-averaged",
+                "These stay at each member, because they are integers, empty or infinite: {tensors}.",
+                tensors=_listed(names),
+            )
+        )
+    return notes
+
+
+def _publishing_notes(facts: Introduction) -> list[str]:
+    if not facts.evaluates or facts.validation_examples >= REPORTED_ROWS_MIN:
+        return []
+    return [
+        f"Selecting the best model needs `validation_examples` of at least {REPORTED_ROWS_MIN}: in total if the job is "
+        f"secure, and otherwise at one member. Yours is {facts.validation_examples or 'not given'}. With too few, the "
+        "result is the last round's model."
+    ]
+
+
+def _file_notes(configs: Sequence[str], unsent: Sequence[str]) -> list[str]:
+    notes = []
+    if configs:
+        notes.append(f"The participants receive the configs that Hydra read: {_listed(configs)}.")
+    if unsent:
+        notes.append(
+            Message.note(
+                "files-not-sent",
+                "The script read {files}, which the job will lack. Give what it needs with --file.",
+                files=_listed(unsent),
+            )
+        )
+    return notes
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = len(names) - _NAMES_SHOWN_MAX
+    return ", ".join(names[:_NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

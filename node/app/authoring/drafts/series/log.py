@@ -1,0 +1,208 @@
+"""What a draft learns about the groups and times of a table, from the proposer's options or from its structure."""
+
+import math
+import shlex
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+import numpy as np
+
+from node.app.authoring.drafts.columns import Input
+from node.app.authoring.drafts.errors import JobDraftError
+from node.app.authoring.drafts.leakage import rank_correlation, values_of
+from node.base.ml.ports import LearnerError
+from node.base.text import unsafe_character
+from node.learning.data.arrays import Floats, RowNumbers
+from node.learning.data.dates import DAY_S, HOUR_S
+from node.learning.data.structure import (
+    MOST,
+    REGULAR_SHARE_MIN,
+    REPEATED_SHARE_MAX,
+    Structure,
+    find_structure,
+    gaps_within,
+    neighbours,
+    regular_share,
+)
+from node.learning.data.timeline import Timeline, parse_timeline
+from node.learning.spec.spans import Span, kind_of, length_of, span_of
+
+MONTH_S: Final = 365.25 / 12 * DAY_S
+ROUND_STEPS_S: Final = (
+    *(unit * count for unit in (1, 60) for count in (1, 2, 5, 10, 15, 20, 30)),
+    *(HOUR_S * count for count in (1, 2, 3, 4, 6, 8, 12, 24)),
+)
+USUAL_SHARE_MIN: Final = 1 / 3
+"""A gap that is this frequent is the step, however many rows the log lacks."""
+COMPARED_ROWS_MAX: Final = 50_000
+
+
+@dataclass(frozen=True, slots=True)
+class SeriesOptions:
+    """The options `--group`, `--time`, `--horizon` and `--known`."""
+
+    group: str | None = None
+    time: str | None = None
+    horizon: Span | None = None
+    known: Sequence[str] = ()
+
+    def resolved(self, column_named: Callable[[str], str], label: str, event: str | None) -> "SeriesOptions":
+        """Validate the options, and spell their columns as the data does. Raises `JobDraftError`."""
+        if self.known and self.horizon is None:
+            raise JobDraftError("--known applies only to a forecast; add --horizon, such as --horizon 24h")
+        if self.horizon is not None and self.time is None:
+            raise JobDraftError("--horizon needs --time, the column of dates or the counter that orders the rows")
+        if self.horizon is not None and event is not None:
+            raise JobDraftError("a survival model has no forecast horizon; remove either --horizon or --event")
+        group = None if self.group is None else column_named(self.group)
+        time = None if self.time is None else column_named(self.time)
+        known = tuple(map(column_named, self.known))
+        if group is not None and group == time:
+            raise JobDraftError(f"--group and --time are both {group}; for a single series, remove --group")
+        for name in filter(None, (group, time, *known)):
+            if name in (label, event):
+                raise JobDraftError(f"the model predicts {name}, so remove it from --group, --time and --known")
+        return SeriesOptions(group, time, _parse_horizon(self.horizon), known)
+
+
+@dataclass(frozen=True, slots=True)
+class Cadence:
+    """How the rows of a group are spaced."""
+
+    step: Span
+    is_regular: bool
+    steps: float
+    """The length of a typical group's series."""
+
+
+@dataclass(frozen=True, slots=True)
+class Log:
+    """The groups and times of a table. The default describes independent rows."""
+
+    options: SeriesOptions = SeriesOptions()
+    detected: Structure | None = None
+    """The table's structure, if the options name none."""
+    groups: int | None = None
+    cadence: Cadence | None = None
+    why_no_cadence: str = ""
+    varying: tuple[str, ...] = ()
+    """The numeric columns that change within a group. Those that correlate most with the label come first."""
+
+
+def read_log(
+    table: Any, numbers: RowNumbers, options: SeriesOptions, targets: Sequence[str], dates: Collection[str]
+) -> Log:
+    """Examine all rows of a `pyarrow.Table`. Raises `JobDraftError`.
+
+    `targets` are the label and the event. `dates` are the columns of dates, which may be written as numbers.
+    """
+    if options.group is None and options.time is None:
+        return Log(detected=_detect(table, targets))
+    try:
+        timeline = parse_timeline(table, numbers, options.group, options.time, is_dates=options.time in dates or None)
+    except LearnerError as error:
+        raise JobDraftError(str(error)) from error
+    groups = None if options.group is None else len(timeline.ids)
+    if options.time is None:
+        return Log(options, groups=groups)
+    gaps = gaps_within(timeline.groups, timeline.times)
+    if not len(gaps):
+        return Log(options, groups=groups, why_no_cadence=f"no series has two rows with a value in {options.time}")
+    if np.mean(gaps == 0) > REPEATED_SHARE_MAX:
+        return Log(options, groups=groups, why_no_cadence=_why_repeated(timeline, options, _detect(table, targets)))
+    cadence = _cadence(timeline, gaps[gaps > 0])
+    if options.horizon is not None:
+        _check_horizon(options.horizon, options.time, cadence)
+    return Log(options, groups=groups, cadence=cadence, varying=_varying(table, timeline, targets[0]))
+
+
+def _detect(table: Any, targets: Collection[str]) -> Structure | None:
+    return find_structure(table, [*targets, *filter(unsafe_character, table.column_names)])
+
+
+def _parse_horizon(horizon: Span | None) -> Span | None:
+    if horizon is None:
+        return None
+    with suppress(ValueError):
+        # On a command line, a number is text too.
+        horizon = span_of(length_of(float(horizon)), "counter")
+    try:
+        kind_of(horizon)
+    except ValueError as error:
+        raise JobDraftError(f"--horizon: {error}") from error
+    return horizon
+
+
+def _why_repeated(timeline: Timeline, options: SeriesOptions, structure: Structure | None) -> str:
+    earlier, later = neighbours(timeline.groups, np.lexsort((timeline.times, timeline.groups)))
+    pair = np.argmax(timeline.times[earlier] == timeline.times[later])
+    rows = f"rows {timeline.numbers[earlier[pair]]} and {timeline.numbers[later[pair]]}"
+    columns = " and ".join(filter(None, (options.group, options.time)))
+    advice = "Set --group to one column that tells the series apart, or aggregate the rows of each time"
+    if structure is not None and structure.group is not None and structure.time == options.time:
+        advice = f"To tell the series apart, use --group {shlex.quote(structure.group)}"
+    return f"many rows have the same {columns}, such as {rows}. {advice}"
+
+
+def _cadence(timeline: Timeline, gaps: Floats) -> Cadence:
+    step = _usual_gap(gaps, is_dates=timeline.is_dates)
+    is_regular = regular_share(gaps) >= REGULAR_SHARE_MIN or np.mean(np.isclose(gaps, step)) > USUAL_SHARE_MIN
+    steps = gaps.sum() / step / len(np.unique(timeline.groups)) + 1
+    span = _duration(step, gaps) if timeline.is_dates else span_of(step, "counter")
+    return Cadence(span, bool(is_regular), float(steps))
+
+
+def _duration(step_s: float, gaps: Floats) -> Span:
+    months = round(step_s / MONTH_S)
+    is_near = months > 0 and np.mean(np.abs(gaps - months * MONTH_S) < 3 * DAY_S) > 0.5
+    # Calendar months differ in length, unlike steps of four weeks or 30 days.
+    is_uneven = np.mean(np.abs(gaps - step_s) <= HOUR_S) < MOST
+    if is_near and (is_uneven or months % 12 == 0):
+        return span_of(months, "months")
+    return span_of(step_s, "seconds")
+
+
+def _usual_gap(gaps: Floats, *, is_dates: bool) -> float:
+    """The most frequent gap or, if the times are uneven, a round number near the median."""
+    values, counts = np.unique(np.round(gaps, 3 if is_dates else 9), return_counts=True)
+    if counts.max() > USUAL_SHARE_MIN * len(gaps) and values[counts.argmax()] > 0:
+        return float(values[counts.argmax()])
+    median = float(np.median(gaps))
+    if not is_dates or median < 1:
+        return float(f"{median:.2g}")
+    if median > DAY_S:
+        return round(median / DAY_S) * DAY_S
+    return min(ROUND_STEPS_S, key=lambda step: abs(math.log(step / median)))
+
+
+def _check_horizon(horizon: Span, time: str, cadence: Cadence) -> None:
+    step = cadence.step
+    if kind_of(horizon) != kind_of(step) or length_of(horizon) < length_of(step):
+        longer = span_of(6 * length_of(step), kind_of(step))
+        raise JobDraftError(
+            f"--horizon {horizon} does not fit {time}, whose step is {step}; use a multiple of the step, such as "
+            f"--horizon {step} or --horizon {longer}"
+        )
+    if length_of(horizon) >= cadence.steps * length_of(step):
+        raise JobDraftError(
+            f"--horizon {horizon} is longer than a typical series, which has {cadence.steps:,.0f} steps of {step}; "
+            "use a shorter horizon or a longer log"
+        )
+
+
+def _varying(table: Any, timeline: Timeline, label: str) -> tuple[str, ...]:
+    rows = np.random.default_rng(0).permutation(table.num_rows)[:COMPARED_ROWS_MAX]
+    rows = rows[np.argsort(timeline.groups[rows], kind="stable")]
+    sample, groups = table.take(rows), timeline.groups[rows]
+    outcome = values_of(Input(label, "numeric"), sample)
+    if np.isnan(outcome).all():
+        outcome = values_of(Input(label, "categorical"), sample)
+    strengths = {}
+    for name in sample.column_names:
+        values = values_of(Input(name, "numeric"), sample)
+        is_present = ~np.isnan(values)
+        if np.any((np.diff(values[is_present]) != 0) & (np.diff(groups[is_present]) == 0)):
+            strengths[name] = rank_correlation(values, outcome)
+    return tuple(sorted(strengths, key=lambda name: -strengths[name]))

@@ -1,0 +1,417 @@
+"""`JobFile` declares the fields of a job file, and turns them into a proposal for the ledger."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import fields, replace
+from pathlib import Path
+from typing import Annotated, Any, Final, Self
+
+from pydantic import (
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    SkipValidation,
+    ValidationError,
+    ValidationInfo,
+    field_validator,
+    model_validator,
+)
+from pydantic_core import PydanticCustomError
+
+from node.app.authoring.files import protection_tables as tables
+from node.app.authoring.files.about_table import AboutTable, KeepUntil
+from node.app.authoring.files.draft_origins import stale_warning
+from node.app.authoring.files.field_errors import explain_fields
+from node.app.authoring.files.job_forms import advice_for_unknown, form_of
+from node.app.authoring.files.job_proposal import JobFileError, JobProposal
+from node.app.authoring.files.job_toml import read_toml
+from node.app.authoring.files.pooled_metrics import resolve_pooling
+from node.app.authoring.files.program_table import ProgramTable
+from node.base.config_files import parse_json, read_config
+from node.base.errors import describe_errors
+from node.base.file_limits import OversizedError
+from node.base.ml.selection import direction_problem
+from node.base.output_links import require_no_output_link
+from node.base.sandbox.bundle import BundleError
+from node.base.types import PROTOCOL_VERSION, OrgId, is_org_id
+from node.learning.spec.families import Family, Feature, family_of
+from node.learning.spec.fields import StrictModel
+from node.learning.spec.job import JobSpec
+from node.learning.spec.settings import UNUSED_TRAINING, PrivacySettings
+from node.learning.spec.sums import NOT_ROBUST
+from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
+from node.ledger.contracts.contract import is_text
+from node.ledger.contracts.training import (
+    AGGREGATION_SINCE,
+    DEADLINE_MS_MAX,
+    DEADLINE_MS_MIN,
+    PARTICIPANTS_MAX,
+    ROUNDS_MAX,
+    START_WITH_MIN,
+    Aggregation,
+    EarlyStartTerms,
+    JobOptions,
+    JobTerms,
+    aggregation_terms,
+    why_not_aggregation,
+    why_not_early_start,
+)
+from node.ledger.contracts.training.exact import exact_options
+from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
+from node.ledger.contracts.training.validation import SECURE_MINIMUM
+
+DEADLINE_MS: Final = 5_000
+"""The default for `deadline_ms`."""
+_REQUIRED: Final = ("name", "purpose", "rounds", "recipe")
+
+Warn = Callable[[str], None]
+
+
+def _require_org(name: object) -> object:
+    if not isinstance(name, str) or not is_org_id(name):
+        raise ValueError(f"{name!r} is not a valid organisation name")
+    return name
+
+
+class JobFile(StrictModel):
+    """A training job, in TOML if the file's name ends in `.toml`, and otherwise in JSON.
+
+    `lepton job new` drafts one; for an example, see docs/privacy.md#propose-and-review. Unknown fields are errors. At
+    the top level, they are ignored with a warning, unless they resemble a setting of `[aggregation]` or `[privacy]`.
+    """
+
+    model_config = ConfigDict(extra="ignore")
+
+    name: str = Field(min_length=1, max_length=NAME_CHARACTERS_MAX)
+    """The name that members see when they are asked to approve the job."""
+    purpose: str = Field(min_length=1, max_length=PURPOSE_CHARACTERS_MAX)
+    """What the model is for. Granted data can only be used if the grant's purpose matches exactly."""
+    rounds: int = Field(ge=1, le=ROUNDS_MAX)
+    """The number of training rounds, or for trees, of boosting rounds. `--rounds` overrides it."""
+    patience: int | None = Field(default=None, ge=1, le=ROUNDS_MAX)
+    """Early stopping: end the job after this many consecutive rounds without a better model. Off by default.
+
+    It uses the metrics that members report, so it has no effect without `held_out`, and excludes `[privacy]`.
+    `--patience` overrides it.
+    """
+    pooled_metrics: Sequence[str] = ()
+    """Up to 16 metrics that a secure job sums under its masks. Needs protocol version 5: docs/model-selection.md."""
+    # Not a `Recipe`: the ledger gets the fields as they were written, without the defaults.
+    recipe: dict[str, Any]
+    """The features, model and training settings: see `[recipe]` below."""
+    participants: Sequence[Annotated[OrgId, BeforeValidator(_require_org)]] = ()
+    """The members that train, such as `["north", "south"]`; at most 64. Default: all. `--participant` overrides it."""
+    minimum: int | None = Field(default=None, ge=1, le=PARTICIPANTS_MAX)
+    """The minimum number of contributors per round. `--minimum` overrides it.
+
+    Default: half of the participants, but at least two if there are two; in secure and robust jobs, more than two
+    thirds. Trees need all.
+    """
+    start_with: int | None = Field(default=None, ge=START_WITH_MIN, le=PARTICIPANTS_MAX)
+    """The number of approvals with which the proposer may start the job without the others. Default: all must approve.
+
+    At least `minimum`, and what the aggregation rule needs. `--start-with` overrides it.
+    """
+    deadline_ms: int = Field(default=DEADLINE_MS, ge=DEADLINE_MS_MIN, le=DEADLINE_MS_MAX)
+    """A member that shows no progress for this long may be declared late. `--deadline-ms` overrides it."""
+    aggregation: tables.AggregationTable = tables.AggregationTable()
+    """How updates are encoded, protected and combined. Needs protocol version 2."""
+    privacy: PrivacySettings | None = None
+    """Differential privacy; off by default. Needs protocol version 2.
+
+    The proposal copies this table into the recipe on the ledger, together with the number of rounds.
+    """
+    accept_header: bool = False
+    """Publish column names that look like values. See docs/formats.md#keep-the-header."""
+    keep_until: KeepUntil = None
+    """The last day on which members keep the job's files, in UTC. Needs protocol version 5.
+    See docs/stopping.md#delete-a-job-or-study."""
+    about: AboutTable = AboutTable()
+    """The investigator, a contact, an ethics reference and a description. Needs protocol version 4."""
+    members: SkipValidation[dict[str, str] | None] = None
+    """Only for `lepton spawn`: the data file of each organisation, in the same folder.
+
+    By default, each file is named after its organisation.
+    """
+
+    @field_validator("*", mode="before")
+    @classmethod
+    def _reject_null(cls, value: object, info: ValidationInfo) -> object:
+        if value is None and info.field_name != "members":
+            raise PydanticCustomError("null", "must not be null")
+        return value
+
+    @field_validator("name", "purpose")
+    @classmethod
+    def _check_printable(cls, text: str) -> str:
+        if not is_text(text, len(text)):
+            raise PydanticCustomError("string_unprintable", "must be printable")
+        return text
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        self._check_features()
+        listed = len(set(self.participants))
+        if listed > PARTICIPANTS_MAX:
+            raise ValueError(f"a job has at most {PARTICIPANTS_MAX} participants, not {listed}")
+        if 0 < listed < (self.minimum or 0):
+            raise ValueError(f"`minimum` is {self.minimum}, but `participants` lists only {listed}")
+        is_plain = self.aggregation.secure is False and self.privacy is None
+        if is_plain and self.aggregation.update_limit < tables.MAX_UPDATE:
+            raise ValueError(
+                "a max_update below 4 applies only to secure and private jobs; remove it, or set secure = true"
+            )
+        if self.patience is not None and self.privacy is not None:
+            raise ValueError(
+                "`patience` cannot be combined with [privacy], because early stopping would publish metrics without "
+                "noise; remove one of them"
+            )
+        return self
+
+    def _check_features(self) -> None:
+        family, table = self.family, self.aggregation
+        # A program's recipe is rejected when it is complete, which names the field.
+        if self.privacy is not None and not family.runs_program:
+            family.require(Feature.PRIVACY, ValueError)
+        table.require_features(family)
+
+    def _check_participants(self, count: int) -> None:
+        for setting, value in (("minimum", self.minimum), ("start_with", self.start_with)):
+            if value not in (None, count):
+                self.family.require(Feature.DROPOUTS, ValueError, setting=setting, value=value, count=count)
+        if self.aggregation.declines_masks and count >= SECURE_MINIMUM:
+            self.family.require(Feature.UNMASKED, ValueError, count=SECURE_MINIMUM)
+        if self.family.is_exact and self.aggregation.secure is True and count < SECURE_MINIMUM:
+            sent = "histograms" if self.family.sums_histograms else "sums"
+            raise ValueError(
+                f"secure = true needs {SECURE_MINIMUM} participants, and the job has {count}; add participants, or "
+                f"remove it if they may see each other's {sent}"
+            )
+
+    @classmethod
+    def read(
+        cls, file: Path, job: Mapping[str, Any] | None = None, warn: Warn | None = None, **overrides: Any
+    ) -> "JobFile":
+        """Read and validate a job file, except for its recipe. Raises `JobFileError`.
+
+        `job` replaces the file's contents. `overrides` replace single fields, unless they are None or an empty list.
+        `warn` is called for each field that is unknown or has no effect.
+        """
+        assert overrides.keys() <= cls.model_fields.keys(), "only fields can be overridden"
+        with _blaming(file):
+            job = read_job_file(file) if job is None else _normalized(job)
+        warn = warn or (lambda _warning: None)
+        for name in sorted(job.keys() - cls.model_fields.keys()):
+            advice = advice_for_unknown(name, job.get("recipe"), cls.model_fields)
+            warn(f"{file}: ignoring unknown field `{name}`; {advice}")
+        given = {name: value for name, value in overrides.items() if value not in (None, (), [])}
+        try:
+            parsed = cls.model_validate({**job, **given})
+        except ValidationError as error:
+            is_file_valid = all(fault["loc"] and fault["loc"][0] in given for fault in error.errors())
+            raise JobFileError(("" if is_file_valid else f"{file}: ") + explain_fields(cls, error)) from error
+        if parsed.patience is not None and not JobSpec.from_json(parsed.recipe).holds_out:
+            warn(f"{file}: `patience` has no effect without validation rows; set held_out = true in [recipe]")
+        if parsed.family.owns_loop and (warning := stale_warning(file, parsed.recipe)):
+            warn(warning)
+        if parsed.family.owns_loop and parsed.recipe.get("training", UNUSED_TRAINING) != UNUSED_TRAINING:
+            warn(f"{file}: [recipe.training] has no effect, because the program has its own training loop; remove it")
+        return parsed
+
+    @property
+    def family(self) -> Family:
+        """The family of the model."""
+        return family_of(self.recipe)
+
+    @property
+    def update_limit(self) -> float | None:
+        """The limit on each value's change that the job has in a large enough network; None if it has none."""
+        table = self.aggregation
+        may_be_secure = table.secure is not False and not table.conflict
+        return table.update_limit if may_be_secure or self.privacy is not None else None
+
+    def terms(self, file: Path, count: int = 1) -> JobTerms:
+        """The basic terms, without aggregation, in a network of `count` members. Raises `JobFileError`, `LearnerError`.
+
+        Programs are read from the folder of `file`. For trees, the terms' `rounds` are sums, not boosting rounds.
+        """
+        recipe, family, form = with_program(file, self.recipe), self.family, form_of(self.family)
+        # Reported here, because otherwise the user would first have to complete a table that cannot stay.
+        if "training" in recipe and "training" in family.inapplicable:
+            raise JobFileError(f"{file}: {family.inapplicable['training']}")
+        with _blaming(file):
+            recipe = form.with_rounds(recipe, self.rounds, self.patience)
+        if self.privacy is not None:
+            recipe = {**recipe, "privacy": {**self.privacy.model_dump(), "rounds": self.rounds}}
+        spec, orgs = JobSpec.from_json(recipe), tuple(sorted(set(self.participants)))
+        _ = spec.recipe
+        if (problem := direction_problem(spec.selection)) is not None:
+            raise JobFileError(f"{file}: the {problem}")
+        try:
+            rounds = form.ledger_rounds(spec.recipe, self.rounds)
+        except ValueError as error:
+            raise JobFileError(str(error)) from error
+        count = len(orgs) or count
+        return JobTerms(
+            name=self.name,
+            purpose=self.purpose,
+            participants=orgs,
+            rounds=rounds,
+            minimum=count if family.is_exact else self.minimum or tables.default_minimum(Aggregation(), count),
+            recipe=spec.encoded,
+            exponent=self.aggregation.first_exponent,
+            progress_deadline_ms=self.deadline_ms,
+            weight_cap_permille=tables.WEIGHT_CAPS_PERMILLE[self.aggregation.weighting],
+        )
+
+    def proposal(self, file: Path, count: int, protocol: int) -> JobProposal:
+        """The proposal to a network of `count` members. Raises `JobFileError`, `LearnerError`."""
+        recipe, notes = form_of(self.family).for_protocol(self.recipe, protocol)
+        terms = self.model_copy(update={"recipe": recipe}).terms(file, count)
+        count = len(terms.participants) or count
+        with _blaming(file):
+            self._check_participants(count)
+        about = self.about.terms(self.keep_until)
+        if self.family.is_exact:
+            return JobProposal(terms, replace(exact_options(count), about=about), notes)
+        secure, reason = self.aggregation.resolve_secure(count, self.minimum, supported=protocol >= AGGREGATION_SINCE)
+        aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
+        if aggregation.is_robust and JobSpec.lenient(terms.recipe).sums:
+            raise JobFileError(f"{file}: {NOT_ROBUST}")
+        terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
+        cost = None if self.privacy is None else self.privacy.cost
+        given = {name: getattr(self, name) for name in FILE_TERMS} | {"server_optimizer": self.aggregation.optimizer}
+        with _blaming(file):
+            given["pooled_metrics"], pooling = resolve_pooling(self.pooled_metrics, terms, secure, protocol)
+        options = JobOptions(aggregation, privacy_cost=cost, about=about, **given)
+        refusal = why_not_aggregation(
+            aggregation, participants=count, minimum=terms.minimum, privacy_cost=cost, patience=self.patience
+        )
+        if refusal is None and self.start_with is not None:
+            refusal = why_not_early_start(EarlyStartTerms(aggregation_terms(terms, options), self.start_with), count)
+        if refusal is not None:
+            raise JobFileError(f"{file}: {refusal.reason}")
+        return JobProposal(terms, options, (*notes, *filter(None, (reason, pooling))))
+
+    def check(self, file: Path) -> JobProposal:
+        """The proposal to a network whose size suits the job. Raises `JobFileError` if there is no such network.
+
+        Also raises `LearnerError`.
+        """
+        # The smallest sufficient size: in a larger network, a robust rule's default needs a higher minimum.
+        faulty, start_with = self.aggregation.max_byzantine or 0, self.start_with or 0
+        count = min(max(tables.AUTO_PARTICIPANTS_MIN, self.minimum or 0, 3 * faulty + 1, start_with), PARTICIPANTS_MAX)
+        if self.family.is_exact:
+            count = self.minimum or start_with or SECURE_MINIMUM - self.aggregation.declines_masks
+        # The default minimum grows with the network, so only the real proposal can tell whether it is too high.
+        is_undecided = not self.participants and self.minimum is None and start_with < count
+        job = self.model_copy(update={"start_with": None}) if is_undecided else self
+        proposal = job.proposal(file, count, PROTOCOL_VERSION)
+        size, program = len(proposal.terms.recipe), JobSpec.parse(proposal.terms.recipe).program
+        # A source that is named by its digest is removed from the recipe before the proposal.
+        if (program is None or program.sha256 is None) and size > RECIPE_BYTES_MAX:
+            raise JobFileError(f"{file}: the recipe has {size:,} bytes; the limit is {RECIPE_BYTES_MAX:,}")
+        return proposal
+
+
+@contextmanager
+def _blaming(file: Path) -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:
+        raise JobFileError(f"{file}: {error}") from error
+
+
+FILE_TERMS: Final = tuple(
+    term.name
+    for term in fields(JobOptions)
+    if term.name in JobFile.model_fields and term.name not in ("about", "aggregation")
+)
+"""The terms that have the same name and value in a job file, on the ledger and in a job's JSON."""
+
+
+def read_proposal(
+    file: Path,
+    *,
+    count: int,
+    protocol: int,
+    job: Mapping[str, Any] | None = None,
+    warn: Warn | None = None,
+    **overrides: Any,
+) -> JobProposal:
+    """`JobFile.read`, then `JobFile.proposal`."""
+    return JobFile.read(file, job, warn, **overrides).proposal(file, count, protocol)
+
+
+def terms_from_file(file: Path, *, count: int = 1, warn: Warn | None = None, **overrides: Any) -> JobTerms:
+    """`JobFile.read`, then `JobFile.terms`. To propose the job, use `read_proposal`."""
+    return JobFile.read(file, None, warn, **overrides).terms(file, count)
+
+
+def with_program(file: Path, recipe: Any) -> Any:
+    """Inline the source of the program that `model.file` names: a file or folder next to the job file, or a built-in.
+
+    The program's extra files, also next to the job file, are listed with their SHA-256 digests. A program with its own
+    loop gets placeholders for the required fields that it doesn't use.
+
+    Raises `JobFileError`.
+    """
+    if family_of(recipe).owns_loop:
+        recipe = {"seed": 0, "training": dict(UNUSED_TRAINING), **recipe}
+    try:
+        table = ProgramTable.of(recipe)
+    except ValidationError as error:
+        raise JobFileError(f"{file}: invalid [recipe.model]: {describe_errors(error)}") from error
+    if table is None:
+        return recipe
+    try:
+        return {**recipe, "model": table.read(file.parent)}
+    except (BundleError, OSError, ValueError) as error:
+        raise JobFileError(f"{file}: cannot read the program {table.file} or one of its files: {error}") from error
+
+
+def _normalized(job: Any) -> Any:
+    return form_of(family_of(job.get("recipe"))).normalize(job) if isinstance(job, Mapping) else job
+
+
+def read_job_file(file: Path) -> dict[str, Any]:
+    """Decode a job file (TOML if it ends in .toml, otherwise JSON) and check that it has the required fields.
+
+    TOML has no null, so omitting `batch_rows` means full-batch training. Raises `JobFileError`.
+    """
+    form = "TOML" if file.suffix.lower() == ".toml" else "JSON"
+    try:
+        require_no_output_link(file)
+        content = read_config(file)
+        job = read_toml(content.decode("utf-8-sig")) if form == "TOML" else parse_json(content, tables.reject_repeats)
+    except OSError as error:
+        raise JobFileError(f"cannot read {file}: {error.strerror}") from error
+    except OversizedError as error:
+        raise JobFileError(f"{file} {error}") from error
+    except ValueError as error:
+        raise JobFileError(f"{file} is not valid {form}: {error}") from error
+    return check_document(file, job)
+
+
+def check_document(file: Path, job: Any) -> dict[str, Any]:
+    """Check that a decoded job file has the required fields, and no misplaced protection. Raises `JobFileError`."""
+    with _blaming(file):
+        job = _normalized(job)
+    missing = [f"`{name}`" for name in _REQUIRED if name not in job] if isinstance(job, dict) else None
+    if missing != []:
+        what = "must have" if file.suffix.lower() == ".toml" else "must be a JSON object with"
+        cause = f"; it has no {', '.join(missing)}" if missing else ""
+        raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`{cause}")
+    for name in ("name", "purpose"):
+        # JSON can escape lone surrogates, which the ledger cannot store.
+        if isinstance(text := job[name], str) and any("\ud800" <= char <= "\udfff" for char in text):
+            raise JobFileError(f"{text!r} is not UTF-8; fix `{name}` in {file}")
+    try:
+        tables.check_placement(job, JobFile.model_fields)
+    except (ValueError, RecursionError) as error:
+        raise JobFileError(f"{file}: {error}") from error
+    training = job["recipe"].get("training") if isinstance(job["recipe"], dict) else None
+    if isinstance(training, dict) and training.get("optimiser") == "adamw":
+        # "adam" is AdamW, and the only spelling that older members accept in a recipe.
+        training["optimiser"] = "adam"
+    return dict(job)

@@ -1,0 +1,300 @@
+"""Writes a model card with its embedded proofs, and verifies a card and the model file that it describes."""
+
+import hashlib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from node.app.documents.modelcard import trees
+from node.app.documents.modelcard.forest_summary import ForestSummary, read_forest_summary, summarize_forest
+from node.app.documents.modelcard.loops import Loop, loop_of
+from node.app.documents.modelcard.own_results import OwnResults, read_own_results
+from node.app.documents.modelcard.page import render
+from node.app.documents.modelcard.terms import claims_unit, guarantee, history_names, recipe_in, recipe_of
+from node.app.documents.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX, PageKind, pack
+from node.base import crypto
+from node.base.buffers.mapped import read_or_map
+from node.base.buffers.views import Buffer
+from node.base.codec import encode
+from node.base.errors import ExplainedError
+from node.base.ml.ports import LearnerError
+from node.base.ports import ChainReader, StateReader, Verifier
+from node.base.types import Digest, Genesis
+from node.learning.spec.approval import has_recipe
+from node.learning.spec.families import family_of
+from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_forest, open_model, optimizer_digest
+from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
+from node.ledger.audit.job_record import (
+    JobRecord,
+    read_exact_job,
+    read_job,
+    read_job_with_unit,
+    with_optimizer,
+    with_pooling,
+)
+from node.ledger.contracts.contract import View
+from node.ledger.contracts.training import state_keys
+from node.ledger.contracts.training import store as training
+from node.ledger.contracts.training.types import Proposed
+from node.ledger.errors import Unprovable, Untrusted
+from node.ledger.state import Readable
+
+FORMAT: Final = 6
+"""The latest format."""
+TREES_FORMAT: Final = 3
+UNIT_FORMAT: Final = 4
+OPTIMIZER_FORMAT: Final = 5
+POOLING_FORMAT: Final = 6
+
+
+class ModelCardError(ExplainedError):
+    """The card cannot be written or verified; the message says why."""
+
+
+CARD: Final = PageKind("lepton-model-card", "model card", "card", FORMAT, ModelCardError)
+
+
+@dataclass(frozen=True, slots=True)
+class Embedded:
+    """The data from which a card is rendered."""
+
+    job: Digest
+    excerpt: Excerpt
+    own_results: bytes
+    """`OwnResults` as JSON, or empty."""
+
+
+@dataclass(frozen=True, slots=True)
+class EmbeddedTrees(Embedded):
+    """The data from which a tree job's card is rendered."""
+
+    forest: bytes
+    """`ForestSummary` as JSON, or empty."""
+
+
+@dataclass(frozen=True, slots=True)
+class VerifiedCard:
+    """What a valid card proves. Digests and ids are hexadecimal."""
+
+    network: str
+    chain: str
+    job: str
+    name: str
+    purpose: str
+    state: str
+    """`done` or `failed`."""
+    participants: tuple[str, ...]
+    confirmed_by: tuple[str, ...]
+    """The participants that reported the model's digest. The network's other members never see the model."""
+    model: str
+    """The SHA-256 of the job's result."""
+    model_round: int
+    model_checked: bool
+    """Whether a model file was given and verified."""
+    height: int
+    time_ms: int
+    signed_by: tuple[str, ...]
+    has_unverified_results: bool
+    """Whether the card has a section with one member's own results, which nothing proves."""
+    warnings: tuple[str, ...] = ()
+    """What a valid card of an earlier format states wrongly."""
+    is_trees: bool = False
+    """Whether the job trained trees. `model_round` then counts its sums."""
+    has_unverified_trees: bool = False
+    """Whether the card has losses and feature importances, but no model file was given to check them against."""
+    privacy_unit: str | None = None
+    """The column that identifies the persons whom the job's ε protects, or `group_ids`. None for other jobs."""
+
+
+def read_record(ledger: Readable, job: Digest, version: int = FORMAT) -> JobRecord:
+    """The records that a card of this format shows. Raises `Unprovable` unless the job has ended and has a model."""
+    proposed = View(ledger, training.CONTRACT).load(Proposed, state_keys.proposed_key(job))
+    recipe = {} if proposed is None else recipe_in(proposed)
+    if proposed is not None and JobSpec.of(proposed).is_evaluation:
+        raise Unprovable(f"job {job.hex()[:16]} is an evaluation, which has no model of its own")
+    if family_of(recipe).is_exact:
+        return read_exact_job(ledger, job)
+    record = (read_job_with_unit if version >= UNIT_FORMAT and claims_unit(recipe) else read_job)(ledger, job)
+    if version >= POOLING_FORMAT:
+        record = with_pooling(ledger, record)
+    return with_optimizer(ledger, record) if version >= OPTIMIZER_FORMAT else record
+
+
+def write_card(
+    genesis: Genesis,
+    state: StateReader,
+    chain: ChainReader,
+    job: Digest,
+    own: OwnResults | None = None,
+    verify: Verifier = crypto.verify,
+    model: Path | None = None,
+) -> str:
+    """Return the card of a job's result as HTML. Raises `ModelCardError`, `LedgerError`, `OSError`.
+
+    A tree job's card shows the losses and feature importances in its `model` file, if that is given.
+    """
+    record = read_record(state, job)
+    version = None if record.server_optimizer is None else OPTIMIZER_FORMAT
+    if record.pooled_metrics:
+        version = POOLING_FORMAT
+    excerpt = prove_query(state, chain, lambda ledger: read_record(ledger, job, version or UNIT_FORMAT))
+    embedded = Embedded(job, excerpt, b"" if own is None else own.model_dump_json().encode())
+    if not family_of(recipe_of(record)).has_tensors:
+        summary = b"" if model is None else _summary_of(_check_model(model, record)).model_dump_json().encode()
+        embedded = EmbeddedTrees(job, excerpt, embedded.own_results, summary)
+    elif training.is_exact(View(state, training.CONTRACT), job):
+        raise ModelCardError(f"{job.hex()[:16]} trained no model; to save a query's result, run: lepton stats show")
+    encoded = encode(embedded)
+    _, page = _render(genesis, embedded, pack(encoded), version, verify)
+    if len(encoded) > PROOF_BYTES_MAX or len(page.encode()) > FILE_BYTES_MAX:
+        raise ModelCardError(f"the job has too many rounds for a model card: its proofs take {len(encoded) >> 20} MiB")
+    return page
+
+
+def verify_card(
+    path: Path, genesis: Genesis, model: Path | None = None, verify: Verifier = crypto.verify
+) -> VerifiedCard:
+    """Verify a card, and the model file if one is given. Raises `ModelCardError` or `OSError` unless:
+
+    - the embedded proofs follow from the genesis, and cover every record of a job that has ended;
+    - the page is exactly what those records render to;
+    - the model file is the job's result, with the agreed preprocessing and the approved recipe;
+    - the losses and feature importances on a tree job's card are those in the model file.
+    """
+    content = CARD.read(path)
+    version, proof, embedded = CARD.unpack(path, content, Embedded, {TREES_FORMAT: EmbeddedTrees})
+    CARD.require_network(path, embedded.excerpt, genesis)
+    certified = embedded.excerpt.path.target
+    header = certified.header
+    try:
+        record, expected = _render(genesis, embedded, proof, version, verify)
+    except (Untrusted, Unprovable) as error:
+        raise ModelCardError(f"the proof in {path} is invalid: {error}. Do not trust this card") from error
+    CARD.require_unchanged(path, content, expected)
+    summary, warnings = _embedded_summary(embedded, record), _warnings(version, recipe_of(record))
+    if model is not None:
+        file = _check_model(model, record)
+        if version < OPTIMIZER_FORMAT and optimizer_digest(file) is not None:
+            warnings += ("Do not rely on Aggregation under Terms: the card omits the model's server optimizer.",)
+        if summary is not None and summary != _summary_of(file):
+            raise ModelCardError(
+                f"the losses or feature importances in {path} are not those of {model}. Do not trust this card"
+            )
+    terms = record.proposed.terms
+    return VerifiedCard(
+        network=genesis.body.name,
+        chain=header.chain.hex(),
+        job=record.id.hex(),
+        name=terms.name,
+        purpose=terms.purpose,
+        state=record.job.state.name.lower(),
+        participants=terms.participants,
+        confirmed_by=tuple(record.confirmed_by),
+        model=record.result.model.hex(),
+        model_round=record.chained_sums or record.result.training_round,
+        model_checked=model is not None,
+        height=header.height,
+        time_ms=header.time_ms,
+        signed_by=tuple(signed.org for signed in certified.certificate.signatures),
+        has_unverified_results=bool(embedded.own_results),
+        warnings=warnings,
+        is_trees=version == TREES_FORMAT,
+        has_unverified_trees=summary is not None and model is None,
+        privacy_unit=record.privacy_unit if guarantee(record, recipe_of(record)) else None,
+    )
+
+
+def _warnings(version: int, recipe: Mapping[str, Any]) -> tuple[str, ...]:
+    if version < TREES_FORMAT and claims_unit(recipe):
+        return (
+            "Do not rely on the row counts or on Differential privacy: the job's recipe has a privacy unit, which this "
+            "card's format cannot describe. Ask a member to create the card again with the current release.",
+        )
+    loop = loop_of(recipe)
+    if version > 1 or loop is Loop.LEPTON:
+        return ()
+    settings = "Local training" if loop in (Loop.TRAIN_FUNCTION, Loop.UNKNOWN) else "Local training and Validation"
+    cause = "may have" if loop is Loop.UNKNOWN else "has"
+    return (
+        f"Do not rely on {settings} under Terms: the job's program {cause} its own training loop, which can ignore "
+        "those settings. Ask a member to create the card again with the current release.",
+    )
+
+
+def _render(
+    genesis: Genesis, embedded: Embedded, proof: str, version: int | None, verify: Verifier
+) -> tuple[JobRecord, str]:
+    """The proven record and its page. Without a `version`, it has the first of formats 1 to 4 that fits the job."""
+    _, record = verify_query(
+        genesis, embedded.excerpt, lambda ledger: read_record(ledger, embedded.job, version or UNIT_FORMAT), verify
+    )
+    try:
+        own = read_own_results(embedded.own_results, record) if embedded.own_results else None
+    except ValueError as error:
+        raise ModelCardError(f"the card's section with a member's own results is invalid: {error}") from error
+    has_unit, has_trees = record.privacy_unit is not None, not family_of(recipe_of(record)).has_tensors
+    is_unneeded = (version == UNIT_FORMAT and not has_unit) or (
+        version == OPTIMIZER_FORMAT and record.server_optimizer is None
+    )
+    is_unneeded |= version == POOLING_FORMAT and not record.pooled_metrics
+    if has_trees != isinstance(embedded, EmbeddedTrees) or is_unneeded:
+        raise ModelCardError(f"format {version} cannot describe this kind of job. Do not trust this card")
+    if isinstance(embedded, EmbeddedTrees):
+        summary, element = _embedded_summary(embedded, record), CARD.element(TREES_FORMAT, proof)
+        return record, trees.render(genesis.body.name, embedded.excerpt.path.target, record, summary, own, element)
+    loop = Loop.LEPTON if version == 1 else loop_of(recipe_of(record))
+    version = version or (UNIT_FORMAT if has_unit else 1 if loop is Loop.LEPTON else 2)
+    element = CARD.element(version, proof)
+    return record, render(genesis.body.name, embedded.excerpt.path.target, record, own, element, loop)
+
+
+def _embedded_summary(embedded: Embedded, record: JobRecord) -> ForestSummary | None:
+    if not isinstance(embedded, EmbeddedTrees) or not embedded.forest:
+        return None
+    try:
+        recipe = recipe_of(record)
+        return read_forest_summary(embedded.forest, [*trees.column_names(recipe), *history_names(recipe)])
+    except ValueError as error:
+        raise ModelCardError(f"the card's section on the trees is invalid: {error}") from error
+
+
+def _summary_of(file: Buffer) -> ForestSummary:
+    _, forest = open_forest(file)
+    assert forest is not None, "the model has the job's recipe"
+    return summarize_forest(forest)
+
+
+def _check_model(path: Path, record: JobRecord) -> Buffer:
+    """The content of the job's model file."""
+    file, result = _read_model(path), record.result
+    digest = hashlib.sha256(file).digest()
+    if digest != result.model:
+        other = next((each.training_round for each in record.rounds if each.model == digest), None)
+        if other is not None:
+            raise ModelCardError(
+                f"{path} is this job's model from round {other}, but the card describes round {result.training_round}"
+            )
+        raise ModelCardError(
+            f"{path} is not the model that the participants agreed on: its SHA-256 is {digest.hex()}, not "
+            f"{result.model.hex()}. It was changed, fine-tuned or exported, or is from another job"
+        )
+    # The ledger records only the file's digest, so colluding participants could agree on a file with another recipe.
+    try:
+        preprocessing, _ = open_model(file)
+        is_approved = has_recipe(preprocessing, record.proposed.terms.recipe)
+    except LearnerError as error:
+        raise ModelCardError(f"the participants agreed on {path}, but it cannot be checked: {error}") from error
+    if not is_approved or hashlib.sha256(preprocessing).digest() != record.job.preparation:
+        what = "preprocessing" if is_approved else "recipe"
+        raise ModelCardError(
+            f"the participants agreed on {path}, but its {what} differs from the job's. Do not trust this model"
+        )
+    return file
+
+
+def _read_model(path: Path) -> Buffer:
+    if path.stat().st_size > MODEL_FILE_BYTES_MAX:
+        raise ModelCardError(f"{path} is larger than {MODEL_FILE_BYTES_MAX >> 20} MiB, so it is not a model file")
+    return read_or_map(path)

@@ -1,0 +1,74 @@
+"""The operations on permits, second approvals and privacy budgets."""
+
+from typing import Final
+
+from node.app.operations.arguments import Id, Text
+from node.app.operations.roles import APPROVER, Rule
+from node.app.operations.row import Method, Operation, Read
+
+ROWS: Final = (
+    Operation(
+        "approvals.list",
+        APPROVER,
+        "values",
+        Read("What waits for a second approver, with the first one's choices.", "list[WaitingApproval]"),
+        commands=("approval list",),
+    ),
+    Operation(
+        "approvals.confirm",
+        APPROVER,
+        "values",
+        Method("Approve exactly what the first approver did.", "Outcome", {"approval": Id}, {"comment": Text}),
+        has_form=True,
+        commands=("approval confirm",),
+    ),
+    Operation(
+        "approvals.discard",
+        APPROVER,
+        "values",
+        Method("Drop a first approval.", "WaitingApproval", {"approval": Id}),
+        has_form=True,
+        commands=("approval discard",),
+    ),
+    Operation(
+        "permits.list",
+        Rule(("auditor", "approver")),
+        "records",
+        Read("Who may use this member's data now.", "list[PermitSummary]", optional={"all": bool}),
+        commands=("permit list",),
+    ),
+    Operation(
+        "permits.show",
+        APPROVER,
+        "values",
+        Read("A permit with its terms, history and releases.", "PermitDetails", {"permit": Id}),
+        commands=("permit show",),
+    ),
+    Operation(
+        "permits.stop",
+        APPROVER,
+        "records",
+        Method(
+            "End or reject a permit. All members see why.",
+            "Outcome",
+            {"permit": Id},
+            {"why": Text, "with_derived": bool},
+        ),
+        has_form=True,
+        commands=("permit stop",),
+    ),
+    Operation(
+        "permits.confirm",
+        APPROVER,
+        "records",
+        Method("Accept new keys, or consent that only the ledger shows.", "Outcome", {"permit": Id}, {"comment": Text}),
+        has_form=True,
+        commands=("permit confirm",),
+    ),
+    Operation(
+        "privacy.charge_summary",
+        APPROVER,
+        "ledger",
+        Read("What approving a job would charge to a budget.", str, {"job": Id}, {"data_set": Text}),
+    ),
+)

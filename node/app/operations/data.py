@@ -1,0 +1,109 @@
+"""The operations on data sets: storing and linking them."""
+
+from typing import Any, Final
+
+from node.app.operations.arguments import APPROVAL_DATA, Id, Number, Text, Texts
+from node.app.operations.roles import ADMIN, APPROVER, EVERYONE, Rule
+from node.app.operations.row import Method, Operation, Read
+
+_LINKAGE = {"linkage": Id}
+_LINKAGE_CHOICES = {"columns": Texts, "name": Text, "ids_max": Number | None, "read_as": Texts, "comment": Text}
+
+ROWS: Final = (
+    Operation(
+        "data.choices",
+        APPROVER,
+        "records",
+        Read("The data with which you can approve a study or a job.", "DataChoices"),
+    ),
+    Operation(
+        "data.catalog",
+        EVERYONE,
+        "ledger",
+        Read("The variables of all members' tables.", "Catalog", optional={"word": Text}),
+        commands=("data catalog",),
+    ),
+    # Seeing the notes about this member's rows.
+    Operation("data.notes", APPROVER, "values"),
+    Operation("data.add", ADMIN, "values", has_form=True),
+    Operation("data.rebuild", ADMIN, "values", has_form=True),
+    Operation("data.lineage", Rule(("auditor", "approver")), "records"),
+    Operation("data.exclude", ADMIN, "values", has_form=True),
+    Operation(
+        "data.list",
+        ADMIN,
+        "records",
+        Read("Registered data sets, with this member's grants and downloads.", "list[ListedDataSet]"),
+        commands=("data list",),
+    ),
+    Operation(
+        "data.remove",
+        ADMIN,
+        "records",
+        Method(
+            "Delete fetched data from the vault. This member's own data sets can be removed only on the server.",
+            dict[str, Any],
+            {"name": Text},
+            {"version": Number | None, "with_derived": bool, "ended": bool},
+        ),
+        has_form=True,
+        commands=("data remove",),
+    ),
+    Operation(
+        "linkages.list",
+        EVERYONE,
+        "ledger",
+        Read("The most recent linkages, newest first.", "list[LinkageSummary]"),
+        commands=("linkage list",),
+    ),
+    Operation(
+        "linkages.get",
+        APPROVER,
+        "values",
+        Read("A linkage, with what this member has approved and learned.", "Linkage", _LINKAGE),
+        commands=("linkage show",),
+    ),
+    Operation(
+        "linkages.propose",
+        APPROVER,
+        "values",
+        Method(
+            "Propose a linkage, permanently and to all members, and approve it.",
+            "Outcome",
+            {"data_set": APPROVAL_DATA["data_set"], "id_columns": Texts | Text, "partner": Text, "purpose": Text},
+            {**_LINKAGE_CHOICES, "description": Text},
+        ),
+        has_form=True,
+        commands=("linkage propose",),
+    ),
+    Operation(
+        "linkages.approve",
+        APPROVER,
+        "values",
+        Method(
+            "Approve a linkage. A first approval needs `data_set` and `ids_max`.",
+            "Outcome",
+            _LINKAGE,
+            {**_LINKAGE_CHOICES, "data_set": APPROVAL_DATA["data_set"], "id_columns": Texts | Text},
+        ),
+        has_form=True,
+        is_two_person=True,
+        commands=("linkage approve",),
+    ),
+    Operation(
+        "linkages.refuse",
+        APPROVER,
+        "ledger",
+        Method("Refuse a linkage. All members see why.", "Outcome", _LINKAGE, {"why": Text}),
+        has_form=True,
+        commands=("linkage refuse",),
+    ),
+    Operation(
+        "linkages.stop",
+        APPROVER,
+        "records",
+        Method("Stop a linkage. All members see why.", "Outcome", _LINKAGE, {"why": Text, "with_derived": bool}),
+        has_form=True,
+        commands=("linkage stop",),
+    ),
+)

@@ -1,0 +1,209 @@
+"""The operations on studies and their queries."""
+
+from typing import Annotated, Final
+
+from pydantic import Field
+
+from node.analytics.spec.kinds import KINDS, QueryKind
+from node.app.operations.arguments import (
+    APPROVAL_DATA,
+    Id,
+    Number,
+    ResultFormat,
+    StudyId,
+    StudyText,
+    Text,
+    Texts,
+    WaitS,
+)
+from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Rule
+from node.app.operations.row import Method, Operation, Read, on_client
+
+QUERIES: Final = tuple(f"stats.{kind}" for kind in KINDS)
+
+_STUDY = {"study": Id}
+_QUERY = {"query": Id}
+_STUDY_DATA = {
+    **APPROVAL_DATA,
+    **dict.fromkeys(("omit", "drop_incomplete", "drop_undeclared", "include"), Texts),
+    "trim_cohorts": bool | None,
+    "accept_exact": bool,
+    "follow": bool,
+}
+_AMENDMENTS = {
+    "study": StudyId,
+    "text": StudyText,
+    **dict.fromkeys(("without", "where", "complete", "levels", "numeric", "missing"), Texts),
+    **dict.fromkeys(("cuts", "time_grids", "exposures", "derive", "dates", "ranges"), Texts),
+    "cohort": Text | None,
+    "k": Number | None,
+    "disclosure": Text | None,
+    "epsilon": float | None,
+}
+
+
+def _query(kind: QueryKind) -> Operation:
+    """`node.api.http.methods` adds the arguments of the query's Python method."""
+    method = Method(kind.summary, "StatsResult", optional={"wait_s": WaitS})
+    return Operation(f"stats.{kind.name}", Rule(assigned="study"), "results", method, commands=(f"stats {kind.name}",))
+
+
+ROWS: Final = (
+    Operation(
+        "studies.list",
+        EVERYONE,
+        "ledger",
+        Read("The most recent studies, newest first.", "list[StudySummary]"),
+        commands=("study list",),
+    ),
+    Operation(
+        "studies.get",
+        EVERYONE,
+        "ledger",
+        Read("A study with its plan and recent queries.", "Study", optional={"study": StudyId}),
+        commands=("study show",),
+    ),
+    Operation(
+        "studies.file",
+        EVERYONE,
+        "ledger",
+        Read("A study's file, to edit for an amendment.", str, optional={"study": StudyId}),
+    ),
+    Operation(
+        "studies.propose",
+        ANALYST,
+        "ledger",
+        Method("Propose a study, permanently and to all members.", "Outcome", {"text": StudyText}),
+        has_form=True,
+        commands=("study propose",),
+    ),
+    Operation(
+        "studies.amend",
+        Rule(assigned="study"),
+        "ledger",
+        Method("Propose a new version of a study.", "Outcome", optional=_AMENDMENTS),
+        commands=("study amend",),
+    ),
+    Operation(
+        "studies.refresh",
+        Rule(assigned="study"),
+        "ledger",
+        Method(
+            "Move a study to the owners' latest data. The notes name the owners that must approve that.",
+            "Outcome",
+            optional={
+                "study": StudyId,
+                "timeout_s": Annotated[float, Field(ge=0, description="How long to wait for the owners.")],
+            },
+        ),
+        commands=("study refresh",),
+    ),
+    Operation(
+        "studies.review",
+        APPROVER,
+        "values",
+        Read("Check data against a study's plan.", "StudyReview", _STUDY, _STUDY_DATA),
+    ),
+    Operation(
+        "studies.approve",
+        APPROVER,
+        "values",
+        Method("Approve a study.", "Outcome", _STUDY, {**_STUDY_DATA, "allow_without_me": bool}),
+        has_form=True,
+        is_two_person=True,
+        commands=("study approve",),
+    ),
+    Operation(
+        "studies.refuse",
+        APPROVER,
+        "ledger",
+        Method("Refuse a study. All members see why.", "Outcome", {**_STUDY, "why": Text}),
+        has_form=True,
+        commands=("study refuse",),
+    ),
+    Operation(
+        "studies.withdraw",
+        APPROVER,
+        "records",
+        Method("End a study.", "Outcome", _STUDY, {"why": Text, "with_derived": bool, "allow_without_me": bool}),
+        has_form=True,
+        commands=("study withdraw",),
+    ),
+    Operation(
+        "studies.allow_without",
+        ADMIN,
+        "ledger",
+        Method("Permanently allow queries without this data owner.", "Outcome", _STUDY),
+        has_form=True,
+        commands=("study allow-without-me",),
+    ),
+    on_client("studies.draft", "study new"),
+    *map(_query, KINDS.values()),
+    Operation(
+        "stats.list",
+        EVERYONE,
+        "ledger",
+        Read("A study's recent queries.", "list[QuerySummary]", optional={"study": StudyId}),
+    ),
+    Operation("stats.get", EVERYONE, "ledger", Read("The state of a query.", "QuerySummary", _QUERY)),
+    Operation(
+        "stats.result",
+        Rule(assigned="query"),
+        "results",
+        Read("The result of an earlier query.", "StatsResult", _QUERY, {"at": list[float], "wait_s": WaitS}),
+        commands=("stats show",),
+    ),
+    Operation(
+        "stats.repetitions",
+        Rule(assigned="study"),
+        "ledger",
+        Read(
+            "The previous version's successful queries, to repeat.",
+            "Repetitions",
+            optional={"study": StudyId, "previous": Id},
+        ),
+    ),
+    Operation(
+        "stats.repeat",
+        Rule(assigned="study"),
+        "results",
+        Method(
+            "Ask an earlier query again. A private one pays again.",
+            "StatsResult",
+            _QUERY,
+            {"study": StudyId, "wait_s": WaitS},
+        ),
+    ),
+    Operation(
+        "stats.download",
+        Rule(assigned="query"),
+        "results",
+        Read("A result as a file. HTML is verifiable.", bytes, {**_QUERY, "format": ResultFormat}),
+    ),
+    Operation(
+        "stats.cancel",
+        Rule(assigned="query"),
+        "ledger",
+        Method("End a query. It still counts against the quota.", "Outcome", _QUERY),
+        has_form=True,
+        commands=("stats cancel",),
+    ),
+    Operation(
+        "stats.approve",
+        APPROVER,
+        "values",
+        Method("Approve a query of a kind that needs it.", "Outcome", _QUERY, {"comment": Text}),
+        has_form=True,
+        commands=("stats approve",),
+    ),
+    Operation(
+        "stats.refuse",
+        APPROVER,
+        "ledger",
+        Method("Refuse a query. All members see why.", "Outcome", {**_QUERY, "why": Text}),
+        has_form=True,
+        commands=("stats refuse",),
+    ),
+    on_client("stats.rehearse", "stats answer-call"),
+    on_client("stats.rerun", "study rerun"),
+)

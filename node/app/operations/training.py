@@ -1,0 +1,175 @@
+"""The operations on jobs, their programs and their models."""
+
+from typing import Annotated, Any, Final
+
+from pydantic import Field
+
+from node.app.operations.arguments import APPROVAL_DATA, UPLOADS_MAX, Id, ModelName, Number, Text, Texts, Upload
+from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Rule
+from node.app.operations.row import Method, Operation, Read, on_client
+
+_JOB = {"job": Id}
+
+ROWS: Final = (
+    Operation(
+        "jobs.list",
+        EVERYONE,
+        "ledger",
+        Read("The most recent jobs, newest first.", "list[JobSummary]"),
+        commands=("job list",),
+    ),
+    Operation(
+        "jobs.get",
+        EVERYONE,
+        "ledger",
+        Read("A job with its recipe and metrics.", "Job", _JOB),
+        commands=("job watch", "job compare", "job show"),
+    ),
+    Operation(
+        "jobs.propose",
+        ANALYST,
+        "ledger",
+        Method(
+            "Propose a job, permanently and to all members. The server does not run its program.",
+            "Outcome",
+            {"job": Annotated[dict[str, Any], Field(description="The job file. A program has `source`, not `file`.")]},
+            {"start": Upload | None, "files": Annotated[list[Upload], Field(max_length=UPLOADS_MAX)]},
+        ),
+        has_form=True,
+        commands=("job propose",),
+        needs_complete=True,
+    ),
+    Operation(
+        "jobs.continue_from",
+        Rule(assigned="job"),
+        "results",
+        Method(
+            "Propose a job that resumes from a finished job's model.",
+            "Outcome",
+            _JOB,
+            {"rounds": Number | None, "participants": Texts, "without": Texts},
+        ),
+        has_form=True,
+        commands=("job continue",),
+    ),
+    Operation(
+        "jobs.evaluate",
+        ADMIN,
+        "results",
+        Method(
+            "Propose a job that scores a finished model at these members, who receive it.",
+            "Outcome",
+            {"model": ModelName, "participants": Texts},
+            {"metrics": Texts, "purpose": Text},
+        ),
+        has_form=True,
+        commands=("job evaluate",),
+    ),
+    Operation(
+        "jobs.approve",
+        APPROVER,
+        "values",
+        Method(
+            "Approve a job. With `ask`, the reply is first a question with its review.",
+            "Outcome",
+            _JOB,
+            {**APPROVAL_DATA, "accept_range": Texts, "unit": Text, "environment": Text, "ask": bool},
+        ),
+        has_form=True,
+        is_two_person=True,
+        commands=("job approve",),
+    ),
+    Operation(
+        "jobs.refuse",
+        APPROVER,
+        "ledger",
+        Method("Refuse a job. All members see why.", "Outcome", {**_JOB, "why": Text}),
+        has_form=True,
+        commands=("job refuse",),
+    ),
+    Operation(
+        "jobs.withdraw",
+        Rule(("approver",), assigned="job"),
+        "ledger",
+        Method("Withdraw a proposal that still waits for approvals.", "Outcome", _JOB),
+        has_form=True,
+        commands=("job withdraw",),
+    ),
+    Operation(
+        "jobs.start",
+        Rule(assigned="job"),
+        "ledger",
+        Method("Start a job without the members that have not approved it.", "Outcome", _JOB),
+        has_form=True,
+        commands=("job start",),
+    ),
+    Operation(
+        "jobs.stop",
+        Rule(("approver",), assigned="job"),
+        "ledger",
+        Method("Stop a job. Its result is the best model so far.", "Outcome", _JOB),
+        has_form=True,
+        commands=("job stop",),
+    ),
+    Operation(
+        "jobs.leave",
+        APPROVER,
+        "records",
+        Method("Stop training on this member's data.", "Outcome", _JOB, {"why": Text, "with_derived": bool}),
+        has_form=True,
+        commands=("job leave",),
+    ),
+    Operation("jobs.metrics", Rule(("viewer", "auditor", "approver"), assigned="job"), "metrics"),
+    Operation("jobs.logs", ADMIN, "values"),
+    # Proposing a job file that the server itself builds and runs.
+    Operation("jobs.build", ADMIN, "values"),
+    # Choosing the members that receive a model.
+    Operation("jobs.share_model", ADMIN, "results"),
+    on_client("jobs.simulate", "simulate", needs_complete=True),
+    on_client("jobs.draft", "job new", needs_complete=True),
+    on_client("jobs.try_out", "job check", needs_complete=True),
+    Operation(
+        "programs.get",
+        Rule(("approver",), assigned="job"),
+        "ledger",
+        Read("The source of a job's program.", "Program", _JOB),
+        commands=("program show",),
+    ),
+    Operation(
+        "programs.allow",
+        APPROVER,
+        "ledger",
+        Method("Let any job run this job's program here.", "Program", _JOB),
+        has_form=True,
+        commands=("program allow",),
+    ),
+    on_client("programs.new", "program new", needs_complete=True),
+    on_client("programs.try_out", "program check", needs_complete=True),
+    Operation(
+        "models.list",
+        EVERYONE,
+        "ledger",
+        Read("The models of a job's recent rounds, oldest first.", "list[ModelVersion]", _JOB),
+        commands=("model list",),
+    ),
+    Operation(
+        "models.download",
+        Rule(assigned="model"),
+        "results",
+        Read("A model's file.", bytes, {"model": ModelName}),
+        commands=("model download",),
+    ),
+    Operation("models.restore", Rule(assigned="model"), "results", has_form=True),
+    on_client("models.show", "model show"),
+    on_client("models.export", "model export", needs_complete=True),
+    on_client("models.predict", "model predict", needs_complete=True),
+    on_client("models.evaluate", "model evaluate", needs_complete=True),
+    on_client("models.features", "model features", needs_complete=True),
+    Operation(
+        "model_cards.create",
+        Rule(("viewer", "auditor", "approver"), assigned="job"),
+        "metrics",
+        Read("The verifiable card of a job's result, in HTML.", bytes, _JOB),
+        commands=("model card",),
+    ),
+)

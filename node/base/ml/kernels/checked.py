@@ -1,0 +1,190 @@
+"""One function for each loop, which validates the arguments and calls the selected version.
+
+Arrays are flat and may be empty or unaligned. An input with strides is copied. An output must be contiguous and
+writable, and must not overlap an input. Anything else raises `ValueError`, in both versions.
+"""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.base.ml.kernels import numpy_loops
+from node.base.ml.kernels.numpy_loops import NOISE_VALUES, Float32s, Int32s
+from node.base.ml.kernels.selection import SELECTED
+
+T = TypeVar("T", bound=np.generic)
+
+_INT32_MAX: Final = (1 << 31) - 1
+_FLOAT32_MIN: Final = float(np.finfo(np.float32).tiny)
+_FLOAT32_MAX: Final = float(np.finfo(np.float32).max)
+_SHIFT_MAX: Final = 30
+
+
+@dataclass(frozen=True, slots=True)
+class Quantized:
+    """A block's changes in fixed point."""
+
+    values: Int32s
+    peak: float
+    """The largest magnitude of a change, before scaling and clipping."""
+    clipped: int
+
+
+@dataclass(frozen=True, slots=True)
+class Changes:
+    """How many values have changed: at all, by less than a step, and by more than a limit."""
+
+    changed: int
+    small: int
+    large: int
+    peak: float
+    """The largest magnitude of a change, or NaN if any change is NaN."""
+
+
+def quantize(
+    base: Float32s,
+    new: Float32s,
+    scale: float,
+    low: int,
+    high: int,
+    *,
+    toward_zero: bool = False,
+    in_float32: bool = False,
+) -> Quantized | None:
+    """Round `(new - base) * scale` half to even, and clip it to [low, high]. None if a change is not finite.
+
+    The arithmetic is in float64 unless `in_float32`. `toward_zero` truncates instead. Both options always use NumPy.
+    """
+    base = _input(base, np.float32, base.size)
+    new = _input(new, np.float32, base.size)
+    if not (0 <= scale < math.inf and -_INT32_MAX <= low <= 0 <= high <= _INT32_MAX):
+        raise ValueError(f"cannot quantize to [{low}, {high}] with the scale {scale}")
+    out = np.empty(base.size, np.int32)
+    if not out.size:
+        return Quantized(out, 0.0, 0)
+    if toward_zero or in_float32:
+        result = numpy_loops.quantize(base, new, scale, low, high, out, toward_zero=toward_zero, in_float32=in_float32)
+    else:
+        result = SELECTED.loops.quantize(base, new, scale, low, high, out)
+    return None if result is None else Quantized(out, *result)
+
+
+def dither(
+    base: Float32s,
+    new: Float32s,
+    noise: NDArray[np.int16],
+    *,
+    width_min: float,
+    limit: float,
+    scale: float,
+    out: Int32s | NDArray[np.float64],
+) -> bool:
+    """Add dither to each nonzero `new - base`, clip it to ±`limit`, multiply it by `scale`, and round it half to even.
+
+    The dither is uniform if `noise` is, and as wide as the float32 spacing of `new` or as `width_min`. Results beyond
+    int32 need a float64 `out`, which always uses NumPy. Returns whether all changes are finite. If not, ignore `out`.
+    """
+    is_wide = out.dtype == np.float64
+    base = _input(base, np.float32, out.size)
+    new = _input(new, np.float32, out.size)
+    noise = _input(noise, np.int16, out.size)
+    _check_output(out, np.float64 if is_wide else np.int32, base, new, noise)
+    if not (0 <= width_min <= _FLOAT32_MAX and limit >= 0 and (is_wide or abs(limit * scale) <= _INT32_MAX)):
+        raise ValueError(f"cannot dither with the width {width_min}, the limit {limit} and the scale {scale}")
+    loops = numpy_loops if is_wide else SELECTED.loops
+    return not out.size or bool(loops.dither(base, new, noise, width_min, limit, scale, out))
+
+
+def measure(base: Float32s, new: Float32s, step: float, limit: float) -> Changes:
+    """Compare the magnitudes of `new - base` with `step` and `limit`, all in float32."""
+    base = _input(base, np.float32, base.size)
+    new = _input(new, np.float32, base.size)
+    if not (_FLOAT32_MIN <= step <= _FLOAT32_MAX and 0 <= limit <= _FLOAT32_MAX and base.size <= _INT32_MAX):
+        raise ValueError(f"cannot measure {base.size} values with the step {step} and the limit {limit}")
+    if not base.size:
+        return Changes(0, 0, 0, 0.0)
+    return Changes(*SELECTED.loops.measure(base, new, step, limit))
+
+
+def pack24(values: Int32s, out: memoryview) -> None:
+    """Write each value to `out` as three little-endian bytes."""
+    values = _input(values, np.int32, values.size)
+    packed = np.asarray(out)
+    _check_shape(packed, np.uint8, 3 * values.size)
+    _check_output(packed, np.uint8, values)
+    if values.size:
+        SELECTED.loops.pack24(values, packed)
+
+
+def sum24(inputs: Sequence[bytes | memoryview], weights: Sequence[int], out: Int32s) -> None:
+    """Write the weighted sum of vectors from `pack24`, modulo 2^32. Only the low 22 bits of each value count."""
+    vectors = [_input(np.asarray(memoryview(packed)), np.uint8, 3 * out.size) for packed in inputs]
+    _check_output(out, np.int32, *vectors)
+    if len(weights) != len(vectors) or any(abs(weight) > _INT32_MAX for weight in weights):
+        raise ValueError(f"expected {len(vectors)} int32 weights, got {list(weights)}")
+    if not out.size:
+        return
+    out.fill(0)
+    for packed, weight in zip(vectors, weights, strict=True):
+        SELECTED.loops.add24(packed, weight, out)
+
+
+def apply_mean(base: Float32s, sums: Int32s, divisor: float, out: Float32s) -> bool:
+    """Write `base + float32(float64(sums) / divisor)`. Returns whether all of it is finite. If not, ignore `out`."""
+    base = _input(base, np.float32, out.size)
+    sums = _input(sums, np.int32, out.size)
+    _check_output(out, np.float32, base, sums)
+    if not 0 < divisor < math.inf:
+        raise ValueError(f"expected a positive divisor, got {divisor}")
+    return bool(SELECTED.loops.apply_mean(base, sums, float(divisor), out))
+
+
+def narrow(steps: Int32s, table: Int32s, shift: int, words: Int32s) -> None:
+    """Replace random `words` by `(steps + noise) / 2^shift`, rounded stochastically. Zero steps get no noise.
+
+    The high half of each word chooses the noise from `table`, and the low half rounds. Both arrays must be aligned.
+    """
+    steps = _input(steps, np.int32, words.size)
+    table = _input(table, np.int32, NOISE_VALUES)
+    _check_output(words, np.int32, steps, table)
+    if not (table.flags.aligned and words.flags.aligned):
+        raise ValueError("the table and the words must be aligned")
+    if not 0 <= shift <= _SHIFT_MAX:
+        raise ValueError(f"expected a shift from 0 to {_SHIFT_MAX}, got {shift}")
+    if words.size:
+        SELECTED.loops.narrow(steps, table, shift, words)
+
+
+def checksums(rows: Int32s, factors: NDArray[np.int64]) -> NDArray[np.int64]:
+    """The dot product of each row of a matrix with `factors`, modulo 2^64."""
+    if rows.ndim != 2:
+        raise ValueError(f"expected a matrix, got the shape {rows.shape}")
+    values = _input(rows.reshape(-1), np.int32, rows.size)
+    factors = _input(factors, np.int64, rows.shape[1])
+    out = np.zeros(len(rows), np.int64)
+    if values.size:
+        SELECTED.loops.checksums(values, factors, out)
+    return out
+
+
+def _input(array: NDArray[T], dtype: type[T], size: int) -> NDArray[T]:
+    _check_shape(array, dtype, size)
+    return np.ascontiguousarray(array)
+
+
+def _check_output(out: NDArray[Any], dtype: type[np.generic], *inputs: NDArray[Any]) -> None:
+    _check_shape(out, dtype, out.size)
+    if not (out.flags.c_contiguous and out.flags.writeable):
+        raise ValueError("the output must be contiguous and writable")
+    for array in inputs:
+        if np.may_share_memory(out, array):
+            raise ValueError("the output must not overlap an input")
+
+
+def _check_shape(array: NDArray[Any], dtype: type[np.generic], size: int) -> None:
+    if array.dtype != dtype or array.shape != (size,):
+        raise ValueError(f"expected {size} values of {dtype.__name__}, got the shape {array.shape} of {array.dtype}")

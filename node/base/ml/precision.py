@@ -1,0 +1,156 @@
+"""Reports which tensors of an update do not fit the fixed-point scale of its round.
+
+The report describes one member's update, so it must stay on that member's machine.
+"""
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.base.messages import Message
+from node.base.ml import kernels
+from node.base.ml.normalization import STATISTICS_SCALE, NormLayer, Span
+from node.base.ml.vectors import Vector, window
+
+STEP_BITS: Final = 21
+"""The scale's step is 2^-21 times `max_update` rounded up to a power of two."""
+UNDERFLOW_SHARE: Final = 0.5
+"""Underflow is reported if more than this share of a tensor's changed values are below one step. A few always are."""
+CLIPPED_CODE: Final = "update-clipped"
+POWER_OF_TWO_MAX: Final = 2**19
+"""The largest one that `max_update` can be."""
+TENSORS_NAMED_MAX: Final = 3
+_ERROR_SHARE_MAX: Final = 0.25
+"""A tensor's change is drowned if the rounding error is more than this share of it."""
+_DROWNED_SHARE_MAX: Final = 0.1
+"""A few drowned values are normal, such as those of a bias before a normalization layer."""
+_BLOCK_VALUES: Final = 1 << 18
+
+
+@dataclass(frozen=True, slots=True)
+class TensorPrecision:
+    """How one tensor's changes fit the scale."""
+
+    name: str
+    changed: int
+    """The number of values that training changed."""
+    clipped: int
+    """The number of changes above `max_update`."""
+    underflowed: int
+    """The number of changes below one step, which rounding noise drowns."""
+    peak: float
+    """The largest change."""
+
+    @property
+    def underflows(self) -> bool:
+        """Whether most changes are below one step."""
+        return self.underflowed > UNDERFLOW_SHARE * self.changed
+
+
+def precision_report(
+    base: NDArray[np.float32],
+    new: Vector,
+    tensors: Iterable[tuple[str, int]],
+    max_update: float,
+    exempt: Sequence[NormLayer] = (),
+    fine: Sequence[Span] = (),
+) -> tuple[TensorPrecision, ...]:
+    """The tensors of the update `new - base` that are clipped or underflow.
+
+    `tensors` are the names and sizes in the order of the flat vectors. The statistics of the `exempt` layers are
+    skipped, because they have their own encoding. The `fine` buffers have smaller steps.
+    """
+    skipped = {offset for layer in exempt for offset in (layer.mean, layer.variance)}
+    report, start = [], 0
+    for name, size in tensors:
+        if start not in skipped:
+            step = _step(max_update) / (STATISTICS_SCALE if Span(start, start + size) in fine else 1)
+            report.append(_measure(name, base[start : start + size], window(new, start, size), max_update, step))
+        start += size
+    # A bias before a normalization layer has no gradient, and changes only by rounding errors while its weight learns.
+    learning = {tensor.name for tensor in report if tensor.changed and not tensor.underflows}
+    idle = {f"{name.removesuffix('weight')}bias" for name in learning if name.endswith("weight")}
+    return tuple(tensor for tensor in report if tensor.clipped or (tensor.underflows and tensor.name not in idle))
+
+
+def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tuple[str, ...]:
+    """Describe a report in at most two warnings, one for clipping and one for underflow."""
+    small = sorted((tensor for tensor in report if tensor.underflows), key=lambda tensor: -tensor.underflowed)
+    notes = _clipping(report, f"max_update = {max_update:g}", is_adjustable=True)
+    if small:
+        counts = _listed([(tensor, tensor.underflowed) for tensor in small])
+        notes.append(
+            f"Changes are below the finest resolution, {_step(max_update):.2g}, in {counts}. If the model does not "
+            f"learn, lower max_update in the job's [aggregation] table; it is {max_update:g}."
+        )
+    return tuple(notes)
+
+
+def range_warnings(report: Sequence[TensorPrecision], limit: float, *, is_first_round: bool) -> list[str]:
+    """Warn of clipping in a job that is neither secure nor private, where `max_update` widens only the first range."""
+    return _clipping(report, f"the round's range of ±{limit:g}", is_adjustable=is_first_round)
+
+
+def is_drowned(changed: NDArray[np.float64], squares: NDArray[np.float64], error_squares: NDArray[np.float64]) -> bool:
+    """Whether rounding drowns much of an update.
+
+    For each tensor, the arrays have the number of changed values, and the sums of the squared changes and errors.
+    """
+    drowned = error_squares > _ERROR_SHARE_MAX**2 * squares
+    return bool(changed[drowned].sum() > _DROWNED_SHARE_MAX * changed.sum())
+
+
+def power_of_two_above(value: float) -> float:
+    """The smallest power of two that is at least this positive value, as far as `max_update` allows."""
+    return math.ldexp(1.0, math.ceil(math.log2(min(value, POWER_OF_TWO_MAX))))
+
+
+def _clipping(report: Sequence[TensorPrecision], limit: str, *, is_adjustable: bool) -> list[str]:
+    clipped = sorted((tensor for tensor in report if tensor.clipped), key=lambda tensor: -tensor.peak)
+    if not clipped:
+        return []
+    peak = clipped[0].peak
+    if not is_adjustable:
+        remedy = "The range grows in the next round, so add rounds if this is one of the last."
+    elif peak > POWER_OF_TWO_MAX:
+        remedy = "Lower the learning rate, or scale the data."
+    else:
+        wider = power_of_two_above(2 * peak)
+        remedy = f"Set max_update = {wider:g} in the job's [aggregation] table, or lower the learning rate."
+    warning = Message.warning(
+        CLIPPED_CODE,
+        "changes of up to {peak:.3g} are clipped to {limit} in {tensors}, so the model differs from plain FedAvg. "
+        "{remedy}",
+        peak=peak,
+        limit=limit,
+        tensors=_listed([(tensor, tensor.clipped) for tensor in clipped]),
+        remedy=remedy,
+    )
+    return [warning]
+
+
+def _measure(name: str, base: NDArray[np.float32], new: Vector, max_update: float, step: float) -> TensorPrecision:
+    changed = clipped = underflowed = 0
+    peak = 0.0
+    for start in range(0, base.size, _BLOCK_VALUES):
+        at = slice(start, start + _BLOCK_VALUES)
+        changes = kernels.measure(base[at], new[at], step, max_update)
+        changed += changes.changed
+        underflowed += changes.small
+        clipped += changes.large
+        peak = max(peak, changes.peak)
+    return TensorPrecision(name, changed, clipped, underflowed, peak)
+
+
+def _step(max_update: float) -> float:
+    return math.ldexp(1.0, math.ceil(math.log2(max_update)) - STEP_BITS)
+
+
+def _listed(counts: Sequence[tuple[TensorPrecision, int]]) -> str:
+    named = [f"{tensor.name} ({count:,} of {tensor.changed:,})" for tensor, count in counts[:TENSORS_NAMED_MAX]]
+    more = len(counts) - len(named)
+    return ", ".join(named) + (f" and {more} more" if more else "")

@@ -1,0 +1,197 @@
+"""Drafts for logs: the split, and the history features."""
+
+import tomllib
+from dataclasses import replace
+from datetime import date, datetime, timedelta
+
+import numpy as np
+import pyarrow as pa
+import pytest
+from pyarrow import csv
+
+from node.app.authoring.drafts.job import JobDraftError, draft_from_rows, draft_from_schema
+from node.app.authoring.drafts.series import SeriesOptions
+from node.app.authoring.files.jobfile import terms_from_file
+from node.learning.data.table import read_rows
+from node.learning.spec.families import TABULAR, TREES
+from node.learning.spec.job import JobSpec
+from node.learning.spec.settings import Latest
+from node.ledger.contracts.schemas import SchemaColumn
+
+START = datetime.fromisoformat("2024-01-01")
+HOURS = [START + timedelta(hours=hour) for hour in range(1_200)]
+FORECAST = {"group": "unit", "time": "t", "horizon": "24h"}
+
+
+def log(times, groups=1):
+    random, rows = np.random.default_rng(0), groups * len(times)
+    return {
+        "unit": np.repeat(np.arange(groups), len(times)),
+        "t": list(times) * groups,
+        "size": np.repeat(random.normal(size=groups), len(times)),
+        "heat": random.normal(size=rows),
+        "price": random.normal(size=rows),
+        "y": random.normal(size=rows).cumsum(),
+    }
+
+
+@pytest.fixture
+def draft(tmp_path):
+    def run(columns, *, family=TABULAR, epsilon=None, protocol=None, **options):
+        """The drafted recipe, which must be able to read its table, and the file's text."""
+        table, file = tmp_path / "log.csv", tmp_path / "job.toml"
+        csv.write_csv(pa.table(columns), table)
+        job = replace(draft_from_rows(table, "y", family=family, series=SeriesOptions(**options)), protocol=protocol)
+        file.write_text(job.text(source=table.name, out=file.name, name="Log", purpose="a test", epsilon=epsilon))
+        recipe = JobSpec.parse(terms_from_file(file, count=3).recipe).recipe
+        assert read_rows(recipe, table, labelled=True).count == len(columns["y"])
+        return recipe, file.read_text()
+
+    return run
+
+
+def names(columns):
+    return [column.name for column in columns]
+
+
+def sources(recipe):
+    return {feature.source for feature in recipe.derived}
+
+
+@pytest.mark.parametrize("family", [TABULAR, TREES])
+def test_groups_are_held_out_and_only_changing_inputs_have_history(draft, family):
+    recipe, _ = draft(log(range(40), 20), family=family, group="UNIT", time="t")
+    assert (recipe.group, recipe.time, recipe.held_out) == ("unit", "t", "unit")
+    assert names(recipe.columns) == ["t", "size", "heat", "price"]
+    assert sources(recipe) == {"heat", "price"}
+
+
+def test_forecast_holds_out_the_latest_rows_and_lags_by_seasons(draft):
+    recipe, text = draft(log(HOURS, 2), known=["price"], **FORECAST)
+    assert recipe.held_out == Latest(latest="t")
+    assert {"y_last", "y_lag_1d", "y_lag_7d", "y_lag_14d", "y_mean_7d"} <= set(names(recipe.derived))
+    assert "y_lag_28d" not in names(recipe.derived), "most rows of 50 days would lack it"
+    assert names(recipe.measured) == ["size", "heat"]
+    assert recipe.sources["t"].parts == ("weekday", "hour")
+    assert "--known COLUMN" in text
+    assert "earlier values of y. If they are known only later" in text
+
+
+@pytest.mark.parametrize(
+    ("times", "horizon", "step", "lag"),
+    [
+        (HOURS, "90min", "1h", "2h"),
+        ([time + timedelta(seconds=number**2 % 23) for number, time in enumerate(HOURS)], "1h", "1h", "1d"),
+        ([START + timedelta(day) for day in range(200) if day % 7 < 5], "1w", "1d", "14d"),
+        ([int(f"{START + timedelta(day):%Y%m%d}") for day in range(200)], "1d", "1d", "7d"),
+        ([START + timedelta(28 * number) for number in range(60)], "4w", "28d", "364d"),
+        ([date(2000 + month // 12, month % 12 + 1, 1) for month in range(100)], "3mo", "1mo", "12mo"),
+        ([date(2000 + month // 12, month % 12 + 1, 1) for month in range(0, 240, 3)], "1y", "3mo", "24mo"),
+        (range(0, 500, 5), "10", 5, "15"),
+        (np.arange(200) / 10, "0.3", 0.1, "0.3"),
+    ],
+)
+def test_step_and_lags_follow_the_times(draft, times, horizon, step, lag):
+    columns = log(times[::-1])
+    recipe, _ = draft({"t": columns["t"], "y": columns["y"]}, time="t", horizon=horizon)
+    assert recipe.history.step == step
+    assert f"y_lag_{lag}" in names(recipe.derived)
+
+
+def test_irregular_times_get_windows_instead_of_lags(draft):
+    recipe, _ = draft(log(np.random.default_rng(0).exponential(size=300).cumsum()), time="t", horizon=5)
+    assert {feature.summary for feature in recipe.derived} == {"last", "mean"}
+
+
+@pytest.mark.parametrize("classes", [(0, 1), ("ok", "worn", "failed")])
+def test_classes_are_lagged_only_in_a_forecast(draft, classes):
+    columns = log(range(30), 20) | {"y": np.random.default_rng(0).choice(classes, 600)}
+    assert "y" not in sources(draft(columns, group="unit", time="t")[0])
+    assert "y" in sources(draft(columns, group="unit", time="t", horizon=2)[0])
+
+
+@pytest.mark.slow
+def test_wide_table_has_history_for_the_most_correlated_columns(draft):
+    random, columns = np.random.default_rng(1), log(range(20), 5)
+    columns |= {f"x{number}": random.normal(size=100) for number in range(110)}
+    columns["wear"] = columns["y"] + random.normal(size=100)
+    recipe, text = draft(columns, group="unit", time="t")
+    assert len(recipe.derived) == 96
+    assert "wear" in sources(recipe)
+    assert "it leaves out" in text
+
+
+def test_history_feature_replaces_a_column_of_its_name(draft):
+    columns = log(HOURS)
+    recipe, _ = draft(columns | {"y_last": columns["heat"]}, **FORECAST)
+    assert "y_last" not in names(recipe.columns)
+
+
+def test_detected_structure_changes_only_the_split(draft):
+    recipe, text = draft(log(range(40), 20))
+    assert (recipe.held_out, recipe.series_fields) == ("unit", ())
+    assert "unit" not in names(recipe.columns)
+    assert "set held_out = true" in text
+    assert "--group unit --time t" in text
+    assert draft(log(HOURS))[0].held_out == Latest(latest="t")
+
+
+def test_private_forecast_protects_and_splits_groups(draft):
+    recipe, _ = draft(log(HOURS[:40], 20), epsilon=4.0, **FORECAST)
+    assert (recipe.privacy_unit, recipe.held_out) == ("unit", True)
+    assert recipe.history == draft(log(HOURS, 2), epsilon=4.0, **FORECAST)[0].history
+
+
+@pytest.mark.parametrize("options", [{}, {"time": "t"}])
+def test_private_draft_without_groups_has_no_history_or_temporal_split(draft, options):
+    recipe, _ = draft(log(HOURS), epsilon=4.0, **options)
+    assert (recipe.history, recipe.held_out) == (None, True)
+
+
+def test_forecast_on_protocol_5_uses_only_known_inputs(draft):
+    recipe, text = draft(log(HOURS, 2), protocol=5, known=["price"], **FORECAST)
+    assert (recipe.series_fields, recipe.held_out) == ((), Latest(latest="t"))
+    assert names(recipe.columns) == ["t", "price"]
+    assert "lepton network upgrade" in text
+
+
+def test_schema_draft_has_a_privacy_unit_but_no_history():
+    columns = [SchemaColumn(name, "integer", "", "0", "99", (), "", True, False) for name in ("unit", "t", "y")]
+    job = draft_from_schema("north/log", columns, "y", series=SeriesOptions("unit", "t"))
+    fields = tomllib.loads(job.text(source="north/log", out="job.toml", name="Log", purpose="a test", epsilon=4.0))
+    assert fields["privacy"]["unit"] == fields["recipe"]["group"] == "unit"
+    assert "history" not in fields["recipe"]
+
+
+def test_named_zone_replaces_the_inferred_one(tmp_path):
+    csv.write_csv(pa.table(log([f"{time}Z" for time in HOURS[:50]])), tmp_path / "log.csv")
+    job = draft_from_rows(tmp_path / "log.csv", "y", read_as=["zone=Europe/Berlin"])
+    assert [(column.zone, column.remarks) for column in job.inputs if column.name == "t"] == [("Europe/Berlin", ())]
+
+
+def test_repeated_times_are_split_without_history(draft):
+    recipe, text = draft(log(HOURS[:100], 3), time="t")
+    assert (recipe.history, recipe.held_out) == (None, Latest(latest="t"))
+    assert "use --group unit" in text
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"time": None}, "--horizon needs --time"),
+        ({"horizon": None, "known": ["price"]}, "--known applies only to a forecast"),
+        ({"known": ["y"]}, "the model predicts y"),
+        ({"group": "t"}, "--group and --time are both t"),
+        ({"group": "units"}, "the closest one is 'unit'"),
+        ({"group": None}, "such as rows 1 and 101.*--group unit"),
+        ({"group": None, "epsilon": 4.0}, "needs --group as its privacy unit"),
+        ({"horizon": "tomorrow"}, "not a span of time"),
+        ({"horizon": "nan"}, "not a span of time"),
+        ({"horizon": "24"}, "whose step is 1h"),
+        ({"horizon": "5min"}, "whose step is 1h"),
+        ({"horizon": "30d"}, "longer than a typical series"),
+    ],
+)
+def test_invalid_options_are_explained(draft, change, message):
+    with pytest.raises(JobDraftError, match=message):
+        draft(log(HOURS[:100], 3), **FORECAST | change)

@@ -1,0 +1,44 @@
+"""The local report on clipping and underflow."""
+
+import numpy as np
+
+from node.base.ml.normalization import NormLayer
+from node.base.ml.precision import precision_notes, precision_report
+
+TENSORS = {
+    "fine": [0.1, -3.0, 1e-9, 0.0],
+    "large": [5.0, -7.5, 1.0],
+    "tiny": [1e-7, -1e-6, 1e-3, 0.0, 0.0],
+    "unused": [0.0, 0.0],
+    "mean": [90.0],
+    "variance": [1e-9],
+}
+
+
+def notes(max_update):
+    new = np.concatenate(list(TENSORS.values())).astype(np.float32)
+    sizes = [(name, len(values)) for name, values in TENSORS.items()]
+    report = precision_report(np.zeros_like(new), new, sizes, max_update, [NormLayer(14, 15, 1)])
+    return precision_notes(report, max_update)
+
+
+def test_the_notes_name_clipped_and_underflowing_tensors_except_batch_norm_statistics():
+    clipping, underflow = notes(4.0)
+
+    assert clipping.startswith("WARNING: changes of up to 7.5 are clipped to max_update = 4 in large (2 of 3), so")
+    assert "Set max_update = 16 in" in clipping
+    assert underflow.startswith("Changes are below the finest resolution, 1.9e-06, in tiny (2 of 3). ")
+
+
+def test_a_suitable_max_update_removes_its_note():
+    assert ["resolution" in note for note in notes(8.0)] == [True]
+    assert ["resolution" in note for note in notes(0.01)] == [False]
+
+
+def test_a_bias_underflows_only_if_its_weight_does_not_learn():
+    changes = {"a.weight": 0.1, "a.bias": 1e-9, "b.weight": 1e-9, "b.bias": 1e-9, "c.weight": 0, "c.bias": 1e-9}
+    new = np.array(list(changes.values()), np.float32)
+
+    report = precision_report(np.zeros_like(new), new, [(name, 1) for name in changes], 4.0)
+
+    assert [tensor.name for tensor in report] == ["b.weight", "b.bias", "c.bias"]
