@@ -12,15 +12,15 @@ import pytest
 
 from node.app.practice.command import clusters_folder
 from node.app.practice.signals import INTERRUPTED
+from tests.bench import namespaces
 from tests.tools import ROOT
-from tests.tools.bench import namespaces
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
 @contextmanager
 def running(results, *words):
-    command = [sys.executable, "-c", "from tests.tools.bench.command import main; main('')", "--json", results, *words]
+    command = [sys.executable, "-c", "from tests.bench.command import main; main('')", "--json", results, *words]
     output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
     with subprocess.Popen(command, cwd=ROOT, **output) as bench:
         try:

@@ -1,6 +1,6 @@
 """The tutorials' commands work in an empty folder, and print what the pages show.
 
-The tutorial without commands is in tests/browser/test_data_protection.py.
+The tutorial without commands is in tests/external/browser/test_data_protection.py.
 """
 
 import asyncio

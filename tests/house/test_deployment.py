@@ -131,7 +131,7 @@ def test_the_unit_survives_oom_kills_and_has_no_setting_that_breaks_the_sandbox(
     assert unit["Service"]["OOMPolicy"] == "continue"
     assert unit["Service"]["KillMode"] == "mixed"
     assert "seccomp" in unit["Service"]["SystemCallFilter"].split()
-    # tests/sandbox/test_deployment.py reproduces the settings that are mounts.
+    # tests/external/sandbox/test_deployment.py reproduces the settings that are mounts.
     assert [name for name in ("RestrictNamespaces", "RestrictSUIDSGID", "ProcSubset") if name in unit["Service"]] == []
 
 

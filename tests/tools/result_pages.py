@@ -32,7 +32,7 @@ from node.testing.signing import verify_hash
 from tests.tools.model_cards import ORGS, Story, sha256
 from tests.tools.study_bench import DAY_MS, KEY, SIGNATURE
 
-RECORDED = Path(__file__).parents[1] / "unit" / "documents" / "results"
+RECORDED = Path(__file__).parents[1] / "unit" / "app" / "documents" / "results"
 ANALYST, *OWNERS = ORGS
 ROWS = 120
 PLAN = parse_plan(

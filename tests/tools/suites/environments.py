@@ -164,9 +164,9 @@ def _install_oldest(home: Path, bounds: list[str]) -> None:
 
 
 def _project_with(name: str, *lock_names: str) -> list[str]:
-    """A copy of the project's environment, with the pinned packages of these files in tests/ installed over it."""
+    """A copy of the project's environment, with the pinned packages of these files installed over it."""
     home = BUILD / name
-    locks = [ROOT / "tests" / lock for lock in lock_names]
+    locks = [ROOT / "tests" / "external" / lock for lock in lock_names]
 
     def create() -> None:
         venv.EnvBuilder(clear=True, symlinks=True).create(home)

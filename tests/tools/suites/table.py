@@ -9,9 +9,9 @@ from dataclasses import dataclass
 
 from tests.tools.suites import environments
 
-UNIT_FOLDERS = ("tests/unit", "tests/conformance", "tests/house")
+UNIT_FOLDERS = ("tests/unit", "tests/unit/conformance", "tests/house")
 """Their tests get the marker `smoke` unless they are marked `slow`."""
-_INTEGRATIONS = ("tests/flower", "tests/frameworks", "tests/oracles")
+_INTEGRATIONS = ("tests/external/flower", "tests/external/frameworks", "tests/external/oracles")
 _LEARNING = "tests/unit/learning"
 
 
@@ -51,7 +51,7 @@ _SUITES = (
     Suite(
         "sandbox",
         "hostile and failing programs in the sandbox; needs bubblewrap",
-        owns=("tests/sandbox",),
+        owns=("tests/external/sandbox",),
         # A few files take most of the time.
         options=("--dist=load",),
         prepare=environments.sandbox,
@@ -72,7 +72,7 @@ _SUITES = (
     Suite(
         "r",
         "R CMD check, and the R client against R on the pooled rows; needs the R packages in .ci/run",
-        owns=("tests/r",),
+        owns=("tests/external/r",),
         options=("--dist=load",),
         forks=True,
     ),
@@ -92,7 +92,7 @@ _SUITES = (
     Suite(
         "r-long",
         "all models on four daemons, and imputation against mice in 500 studies; needs the R packages in .ci/run",
-        shares=("tests/r",),
+        shares=("tests/external/r",),
         options=("--long",),
     ),
     Suite(
@@ -125,41 +125,41 @@ _SUITES = (
     Suite(
         "browser",
         "the dashboard in Chromium; needs chromium and npm; --shots=FOLDER saves screenshots",
-        owns=("tests/browser",),
+        owns=("tests/external/browser",),
         prepare=environments.browser,
         is_parallel=False,
     ),
     Suite(
         "dask",
         "training on a real Dask scheduler with two workers",
-        owns=("tests/compute/test_dask_training.py",),
+        owns=("tests/cluster/compute/test_dask_training.py",),
         is_parallel=False,
     ),
     Suite(
         "slurm",
         "jobs under a private Slurm on loopback, through dask-jobqueue; needs slurm-wlm and munge",
-        owns=("tests/slurm",),
+        owns=("tests/external/slurm",),
         prepare=environments.slurm,
         is_parallel=False,
     ),
     Suite(
         "clouds",
         "a Dask cluster on a mock of the AWS API; needs user namespaces and iproute2",
-        owns=("tests/clouds",),
+        owns=("tests/external/clouds",),
         prepare=environments.clouds,
         is_parallel=False,
     ),
     Suite(
         "networks",
         "a proxy, a silent name server and slow links; needs user namespaces, iproute2 and tinyproxy-bin",
-        owns=("tests/networks",),
+        owns=("tests/external/networks",),
         prepare=environments.networks,
         is_parallel=False,
     ),
     Suite(
         "containers",
         "the image, and the Compose and Kubernetes files; needs what scripts/image --help lists",
-        owns=("tests/containers",),
+        owns=("tests/external/containers",),
         options=("--timeout=900",),
         prepare=environments.containers,
         is_parallel=False,
@@ -167,41 +167,41 @@ _SUITES = (
     Suite(
         "manifests",
         "the Kubernetes files against the schemas of Kubernetes",
-        owns=("tests/manifests",),
+        owns=("tests/external/manifests",),
         prepare=environments.manifests,
         is_parallel=False,
     ),
     Suite(
         "mariadb",
         "snapshots from a real server; needs mariadb-server-core and mariadb-client-core",
-        owns=("tests/mariadb",),
+        owns=("tests/external/mariadb",),
         is_parallel=False,
     ),
     Suite(
         "mlflow",
         "experiment tracking with a real MLflow server",
-        owns=("tests/tracking",),
+        owns=("tests/external/tracking",),
         prepare=environments.mlflow,
         is_parallel=False,
     ),
     Suite(
         "programs",
         "the pretrained programs and the how-tos in docs/examples; downloads models from Hugging Face",
-        owns=("tests/programs",),
+        owns=("tests/external/programs",),
         prepare=environments.programs,
         is_parallel=False,
     ),
     Suite(
         "laptop",
         "the small client in an empty environment, behind nginx, and its wheels for Windows and macOS; needs nginx",
-        owns=("tests/laptop",),
+        owns=("tests/external/laptop",),
         prepare=environments.laptop,
         is_parallel=False,
     ),
     Suite(
         "package",
         "installs the last commit from a wheel and a git URL, and runs lepton spawn",
-        owns=("tests/package",),
+        owns=("tests/external/package",),
         is_parallel=False,
     ),
 )

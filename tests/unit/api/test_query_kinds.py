@@ -1,4 +1,4 @@
-"""Python, HTTP and the command line agree with the model of each kind of query. For R, see tests/r."""
+"""Python, HTTP and the command line agree with the model of each kind of query. For R, see tests/external/r."""
 
 import asyncio
 import inspect

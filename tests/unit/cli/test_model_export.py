@@ -1,4 +1,4 @@
-"""`model export` and `model features` for trees. tests/oracles/test_trees_export.py runs the results in XGBoost."""
+"""`model export` and `model features` for trees. tests/external/oracles/test_trees_export.py runs the results in XGBoost."""
 
 import json
 

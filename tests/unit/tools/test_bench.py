@@ -15,21 +15,21 @@ from node.app.practice.processes import ClusterError
 from node.base.types import Digest, OrgId
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.ledger.contracts.training import Phase, TrainingRound
-from tests.tools.bench.averaging import BARE_ROUNDS, ROUNDS, VALUES
-from tests.tools.bench.bare import _chunks
-from tests.tools.bench.command import _run
-from tests.tools.bench.consensus import ORGS, TRANSACTION_BYTES, registration, transaction_bytes
-from tests.tools.bench.crew import Crew
-from tests.tools.bench.disk import copy_seconds, sync_seconds
-from tests.tools.bench.growth import growth
-from tests.tools.bench.metrics import Metric, as_json, machine, median_of, percentile, ratio, uses_sha_extensions
-from tests.tools.bench.parts import PARTS, chosen_parts
-from tests.tools.bench.peers import _correct_rounds
-from tests.tools.bench.rulings import measure_rulings
-from tests.tools.bench.scenarios import classifier_scenarios
-from tests.tools.bench.syncs import count_syncs
-from tests.tools.bench.traffic import _messages_per_block, ideal_messages
-from tests.tools.bench.training import round_seconds
+from tests.bench.averaging import BARE_ROUNDS, ROUNDS, VALUES
+from tests.bench.bare import _chunks
+from tests.bench.command import _run
+from tests.bench.consensus import ORGS, TRANSACTION_BYTES, registration, transaction_bytes
+from tests.bench.crew import Crew
+from tests.bench.disk import copy_seconds, sync_seconds
+from tests.bench.growth import growth
+from tests.bench.metrics import Metric, as_json, machine, median_of, percentile, ratio, uses_sha_extensions
+from tests.bench.parts import PARTS, chosen_parts
+from tests.bench.peers import _correct_rounds
+from tests.bench.rulings import measure_rulings
+from tests.bench.scenarios import classifier_scenarios
+from tests.bench.syncs import count_syncs
+from tests.bench.traffic import _messages_per_block, ideal_messages
+from tests.bench.training import round_seconds
 
 
 def record(number: int, opened_ms: int) -> TrainingRound:
@@ -268,7 +268,7 @@ async def test_workers_use_sha_extensions_unless_they_are_masked(monkeypatch, tm
     if uses_sha_extensions() is None:
         pytest.skip("this Python links OpenSSL statically")
     (tmp_path / "probe.py").write_text(
-        "import json\nfrom tests.tools.bench.metrics import machine\nprint(json.dumps(machine()), flush=True)"
+        "import json\nfrom tests.bench.metrics import machine\nprint(json.dumps(machine()), flush=True)"
     )
     monkeypatch.setenv("OPENSSL_ia32cap", ":~0x20000000" if is_masked else ":~0x0")
     has_extensions = "sha_ni" in (await asyncio.to_thread(Path("/proc/cpuinfo").read_text)).split()

@@ -5,7 +5,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tests.tools.curves.drawing import BOTTOM, LEFT, RIGHT, TOP, Curve, draw
+from tests.bench.curves.drawing import BOTTOM, LEFT, RIGHT, TOP, Curve, draw
 
 
 @pytest.mark.parametrize(

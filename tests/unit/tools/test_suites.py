@@ -17,13 +17,13 @@ from tests.tools.suites.table import SUITES
     ("arguments", "suite"),
     [
         ([], "default"),
-        (["-x", "-n", "4", "--ignore", "tests/r"], "default"),
+        (["-x", "-n", "4", "--ignore", "tests/external/r"], "default"),
         (["--long"], "ordinary"),
         (["-k", "codec"], "ordinary"),
         (["tests"], "ordinary"),
-        (["tests/recordings"], "ordinary"),
-        (["tests/r/"], "r"),
-        ([f"{ROOT}/tests/flower/test_adapter.py::test_one", "tests/oracles"], "integrations"),
+        (["tests/members/recordings"], "ordinary"),
+        (["tests/external/r/"], "r"),
+        ([f"{ROOT}/tests/external/flower/test_adapter.py::test_one", "tests/external/oracles"], "integrations"),
     ],
 )
 def test_arguments_imply_a_suite(arguments, suite):
@@ -32,12 +32,18 @@ def test_arguments_imply_a_suite(arguments, suite):
 
 def test_paths_of_two_suites_are_rejected():
     with pytest.raises(SystemExit, match=r"different suites \(browser, r\)"):
-        implied_suite(["tests/r", "tests/browser"])
+        implied_suite(["tests/external/r", "tests/external/browser"])
 
 
 @pytest.mark.parametrize(
     ("arguments", "workers"),
-    [([], 5), (["tests/unit"], 5), (["--pdb"], 0), (["tests/browser"], 0), (["tests/a.py::b", "tests/a.py::c"], 0)],
+    [
+        ([], 5),
+        (["tests/unit"], 5),
+        (["--pdb"], 0),
+        (["tests/external/browser"], 0),
+        (["tests/a.py::b", "tests/a.py::c"], 0),
+    ],
 )
 def test_number_of_workers(arguments, workers):
     assert f"--numprocesses={workers}" in pytest_arguments(implied_suite(arguments), arguments, cores=4)

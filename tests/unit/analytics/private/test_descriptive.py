@@ -13,7 +13,7 @@ from node.analytics.reports.render.svg import as_svg
 from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
 from node.analytics.spec.plan import EPSILON_MAX
 from node.analytics.spec.survival import KaplanMeier
-from tests.tools.bench.private_statistics import SHARES, run_study
+from tests.bench.private_statistics import SHARES, run_study
 from tests.tools.private_reports import categorical, numeric, private_analysis, private_report
 
 COLUMNS = {

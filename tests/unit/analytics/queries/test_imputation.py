@@ -1,4 +1,4 @@
-"""Multiple imputation. tests/r/test_imputation.py compares its results with those of `mice`."""
+"""Multiple imputation. tests/external/r/test_imputation.py compares its results with those of `mice`."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Each cause of a bubblewrap failure gets its own diagnosis. tests/sandbox/test_deployment.py provokes some."""
+"""Each cause of a bubblewrap failure gets its own diagnosis. tests/external/sandbox/test_deployment.py provokes some."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Monotone constraints. tests/oracles compares them with XGBoost's."""
+"""Monotone constraints. tests/external/oracles compares them with XGBoost's."""
 
 from dataclasses import replace
 

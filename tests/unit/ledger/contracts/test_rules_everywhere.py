@@ -7,15 +7,15 @@ import sys
 import pytest
 
 from node.ledger.contracts.rules import compiled
+from tests.bench.ruled import ruled_chain
 from tests.tools import ROOT
-from tests.tools.bench.ruled import ruled_chain
 
 
 @pytest.mark.slow
 def test_decisions_are_the_same_under_any_hash_seed() -> None:
     running = [
         subprocess.Popen(
-            [sys.executable, "-m", "tests.tools.bench.ruled"],
+            [sys.executable, "-m", "tests.bench.ruled"],
             cwd=ROOT,
             env={**os.environ, "PYTHONHASHSEED": seed},
             stdout=subprocess.PIPE,

@@ -12,7 +12,7 @@ from node.app.authoring.drafts.flower import aggregation_of, app_files, draft_fl
 from node.app.authoring.drafts.flower_config import read_node_config, with_run_config
 from node.learning.flower.app import FlowerError, NodeConfig, Settings, imported
 
-APP = Path(__file__).parents[4] / "flower" / "apps" / "pytorch"
+APP = Path(__file__).parents[4] / "external" / "flower" / "apps" / "pytorch"
 
 
 @pytest.mark.skipif(find_spec("flwr") is not None, reason="Flower is installed")

@@ -1,0 +1,236 @@
+"""`TrainerCallback` against the Hugging Face `Trainer`'s own run of the same model."""
+
+import peft
+import pytest
+import torch
+import transformers
+from torch.utils.data import IterableDataset
+
+import lepton
+from node.learning.script.environment import ScriptError
+from tests.external.frameworks.worker import ORDERS, assert_same, trainable
+from tests.tools.variants import sample
+
+pytestmark = pytest.mark.filterwarnings("ignore")
+
+TOKENS = torch.randint(16, (32, 4), generator=torch.Generator().manual_seed(0))
+ROWS = [{"input_ids": tokens, "labels": int(tokens[0] > 7)} for tokens in TOKENS]
+TRAIN, VALIDATION = ROWS[:20], ROWS[20:]
+EPOCH_STEPS = 3
+LOG_PRECISION = 1e-4 if transformers.__version__.startswith("4.") else None
+"""Transformers 4 rounds the losses that it logs."""
+
+
+class Recorder(transformers.TrainerCallback):
+    def __init__(self):
+        self.states, self.events = [], []
+
+    def on_train_begin(self, args, state, control, model, **kwargs):
+        self.states.append(trainable(model))
+
+    def on_optimizer_step(self, args, state, control, model, **kwargs):
+        self.states.append(trainable(model))
+
+    def on_evaluate(self, args, state, control, metrics, **kwargs):
+        self.events.append((state.global_step, metrics["eval_loss"]))
+
+    def on_save(self, args, state, control, **kwargs):
+        self.events.append((state.global_step, "saved"))
+
+    def every(self, steps):
+        return [*self.states[:-1:steps], self.states[-1]]
+
+
+class OrderedTrainer(transformers.Trainer):
+    """Every epoch has the same batches, so that a round's result depends only on its model and learning rates."""
+
+    def _get_train_sampler(self, *_):
+        return torch.utils.data.SequentialSampler(self.train_dataset)
+
+
+def new_trainer(kind=OrderedTrainer, dropout=0.0, train=TRAIN, validation=VALIDATION, **options):
+    torch.manual_seed(0)
+    sizes = {"vocab_size": 16, "dim": 8, "hidden_dim": 8, "n_layers": 1, "n_heads": 1, "initializer_range": 0.5}
+    config = transformers.DistilBertConfig(**sizes, dropout=dropout, attention_dropout=0.0, seq_classif_dropout=0.0)
+    lora = peft.LoraConfig(task_type="SEQ_CLS", r=2, target_modules=["q_lin", "v_lin"])
+    model = peft.get_peft_model(transformers.DistilBertForSequenceClassification(config), lora)
+    defaults = {"num_train_epochs": 4, "per_device_train_batch_size": 4, "gradient_accumulation_steps": 2}
+    defaults |= {"optim": "sgd", "learning_rate": 0.1, "warmup_steps": 2, "save_strategy": "no", "logging_steps": 1}
+    args = transformers.TrainingArguments("out", use_cpu=True, disable_tqdm=True, report_to=[], **defaults | options)
+    trainer = kind(model, args, train_dataset=train, eval_dataset=validation)
+    trainer.recorder = Recorder()
+    trainer.add_callback(trainer.recorder)
+    return trainer
+
+
+def train(trainer, **options):
+    trainer.train(**options)
+    return trainer
+
+
+def federated(trainer, **options):
+    trainer.add_callback(lepton.TrainerCallback(trainer, **options))
+    return trainer
+
+
+def step_losses(trainer):
+    return {entry["step"]: entry["loss"] for entry in trainer.state.log_history if "loss" in entry}
+
+
+def round_losses(trainer, round_steps):
+    losses = torch.tensor(list(step_losses(trainer).values()))
+    weights = torch.ones_like(losses)
+    if not hasattr(trainer, "current_gradient_accumulation_steps"):
+        # Before 4.55, an epoch's last step logs half of its loss, because it has one batch instead of two.
+        weights[EPOCH_STEPS - 1 :: EPOCH_STEPS] = 0.5
+    rounds = zip(losses.split(round_steps), weights.split(round_steps), strict=True)
+    return [(loss.sum() / weight.sum()).item() for loss, weight in rounds]
+
+
+@pytest.mark.parametrize("order", sample(ORDERS, "restarted", "repeated", "already over"))
+@pytest.mark.parametrize(
+    ("options", "steps"),
+    [
+        ({}, None),
+        ({"num_train_epochs": 3.5, "bf16": True}, None),
+        ({"max_steps": 23, "lr_scheduler_type": "cosine"}, 6),
+    ],
+)
+def test_each_round_is_the_originals(options, steps, order, start_job):
+    original, round_steps = train(new_trainer(**options)), steps or EPOCH_STEPS
+    if steps and order == "repeated":
+        # The short last round leaves the loader in the middle of an epoch, so it can't be repeated exactly.
+        numbers = ORDERS[order][:-1]
+    else:
+        numbers = ORDERS[order]
+    worker = start_job(original.recorder.every(round_steps), numbers)
+
+    trainer = train(federated(new_trainer(**options), steps_per_round=steps))
+
+    worker.assert_reproduces_states()
+    assert_same(trainable(trainer.model), worker.states[-1])
+    assert step_losses(trainer).items() <= step_losses(original).items()
+    by_round = round_losses(original, round_steps)
+    assert worker.losses == pytest.approx([by_round[number - 1] for number in numbers], abs=LOG_PRECISION)
+    assert [worker.facts[key] for key in ("examples", "validation_examples", "default")] == [20, 12, 4]
+
+
+@pytest.mark.parametrize("steps", [None, 2])
+def test_evaluation_scores_the_global_model_without_side_effects(steps, start_job):
+    def new():
+        plateau = {"lr_scheduler_type": "reduce_lr_on_plateau", "lr_scheduler_kwargs": {"patience": 1, "mode": "max"}}
+        events = {"eval_strategy": "steps", "eval_steps": 1, "eval_on_start": True, "save_strategy": "epoch"}
+        options = {"optim": "adamw_torch", "learning_rate": 0.01, "metric_for_best_model": "loss"}
+        return new_trainer(transformers.Trainer, dropout=0.2, **plateau, **events, **options)
+
+    original = train(new())
+    states = original.recorder.every(steps or EPOCH_STEPS)
+    worker = start_job(states, range(1, len(states)))
+
+    trainer = train(federated(new(), steps_per_round=steps))
+
+    worker.assert_reproduces_states()
+    assert trainer.recorder.events == original.recorder.events
+    assert len(trainer.state.log_history) == len(original.state.log_history)
+    losses = [loss for _, loss in original.recorder.events if loss != "saved"]
+    assert worker.metrics == [{"loss": loss} for loss in losses[: -1 : steps or EPOCH_STEPS]]
+
+
+def test_the_schedule_spans_the_jobs_rounds(start_job):
+    worker = start_job(train(new_trainer(num_train_epochs=6)).recorder.every(EPOCH_STEPS), [1, 2, 3, 4, 5, 6])
+
+    train(federated(new_trainer(num_train_epochs=2)))
+
+    worker.assert_reproduces_states()
+
+
+@pytest.mark.parametrize(("step", "numbers"), [(4, [2, 3, 4]), (6, [4]), (12, [1, 2])])
+def test_a_checkpoint_does_not_move_the_job(step, numbers, start_job):
+    original = train(new_trainer(save_strategy="steps", save_steps=2))
+    worker = start_job(original.recorder.every(EPOCH_STEPS), numbers)
+
+    train(federated(new_trainer()), resume_from_checkpoint=f"out/checkpoint-{step}")
+
+    worker.assert_reproduces_states()
+
+
+def test_training_ends_with_the_jobs_model_and_not_the_best_checkpoint(start_job):
+    options = {"eval_strategy": "epoch", "save_strategy": "epoch", "load_best_model_at_end": True}
+    worker = start_job(train(new_trainer()).recorder.every(EPOCH_STEPS), [1, 2, 3, 4])
+
+    trainer = train(federated(new_trainer(**options, metric_for_best_model="loss", greater_is_better=True)))
+
+    assert_same(trainable(trainer.model), worker.states[-1])
+    assert worker.facts["end_with"] == "best"
+
+
+class Stream(IterableDataset):
+    def __iter__(self):
+        return iter(TRAIN[:16])
+
+
+def test_a_stream_trains_with_steps_and_a_count(start_job):
+    options = {"train": Stream(), "validation": None, "max_steps": 8}
+    worker = start_job(train(new_trainer(**options)).recorder.every(2), ORDERS["repeated"])
+
+    train(federated(new_trainer(**options), steps_per_round=2, examples=16))
+
+    worker.assert_reproduces_states()
+    assert not worker.facts["evaluates"]
+
+
+def test_outside_a_job_the_callback_does_nothing(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+
+    assert_same(train(federated(new_trainer())).recorder.states, train(new_trainer()).recorder.states)
+
+
+@pytest.mark.parametrize("steps", [None, 2])
+def test_early_stopping_is_an_error_and_submits_no_partial_round(steps, start_job):
+    worker = start_job(train(new_trainer()).recorder.every(steps or EPOCH_STEPS), [1, 2, 3, 4])
+    trainer = new_trainer(eval_strategy="steps", eval_steps=1, metric_for_best_model="loss")
+    trainer.add_callback(transformers.EarlyStoppingCallback(4, early_stopping_threshold=100))
+
+    with pytest.raises(ScriptError, match=r"stopped in round .* `patience`"):
+        train(federated(trainer, steps_per_round=steps))
+
+    assert len(worker.updates) == 5 // (steps or EPOCH_STEPS)
+
+
+@pytest.mark.parametrize(
+    ("options", "arguments", "message"),
+    [
+        ({"auto_find_batch_size": True}, {}, "`auto_find_batch_size`"),
+        ({"train": Stream(), "max_steps": 8}, {}, "`steps_per_round=`"),
+        ({"train": Stream(), "max_steps": 8}, {"steps_per_round": 2}, "`examples=`"),
+        ({"validation": [{"input_ids": TOKENS[0]}]}, {}, "`label_names`"),
+        ({}, {"steps_per_round": 0}, "positive integer"),
+    ],
+)
+def test_unsupported_trainers_are_rejected(options, arguments, message, start_job):
+    trainer = new_trainer(**options)
+    start_job([trainable(trainer.model)] * 5, [1])
+
+    with pytest.raises(ScriptError, match=message):
+        train(federated(trainer, **arguments))
+
+
+@pytest.mark.parametrize("version", ["4.51.3", "6.0.0"])
+def test_an_unsupported_version_is_rejected_only_in_a_job(version, start_job, monkeypatch):
+    trainer = new_trainer()
+    # Transformers replaces its own module when it imports a model.
+    monkeypatch.setattr("node.learning.script.trainer.transformers.__version__", version)
+    federated(trainer)
+    start_job([trainable(trainer.model)] * 5, [1])
+
+    with pytest.raises(ScriptError, match=f"needs transformers>=.*, but {version} is installed.* pip install"):
+        federated(trainer)
+
+
+def test_a_second_run_is_rejected(start_job):
+    trainer = new_trainer()
+    start_job([trainable(trainer.model)] * 5, [1])
+    train(federated(trainer))
+
+    with pytest.raises(ScriptError, match="second time"):
+        train(trainer)
