@@ -4,13 +4,9 @@ import json
 import os
 import secrets
 
-import pytest
-
 from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts.sharing import Register
-
-pytestmark = pytest.mark.slow
 
 ORGS = ("m1", "m2", "m3", "m4")
 LATER = "9.9.9"

@@ -15,7 +15,7 @@ from node.base.types import Digest, Parameters
 from node.core.permits import Kind, Name, Permit
 from node.ledger.contracts.sharing import Register
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.timeout(400)
 
 QUICK = Parameters(round_timeout_ms=500, round_timeout_max_ms=4_000)
 WAIT_S = 120
@@ -42,7 +42,6 @@ async def back_up_while_committing(site, tools, archive):
         await asyncio.wait([backup])
 
 
-@pytest.mark.smoke
 async def test_member_that_was_backed_up_while_it_committed_rejoins(tmp_path, tools):
     site = tools.Site(tmp_path / "net", ["east", "north", "south", "west"])
     site.found("quartet", QUICK)

@@ -15,7 +15,7 @@ from node.app.practice.signals import INTERRUPTED
 from tests.bench import namespaces
 from tests.tools import ROOT
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 
 @contextmanager
@@ -55,7 +55,7 @@ def assert_stops(bench, descendants):
     return output
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_part_that_computes_in_other_processes_is_stopped_and_earlier_results_are_kept(tmp_path):
     with running(tmp_path / "results.json", "sharing-rules", "private-statistics-50000", "--count", "9999") as bench:
         output = assert_stops(bench, descendants_once(bench, "--multiprocessing-fork", 1))

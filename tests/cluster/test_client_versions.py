@@ -22,7 +22,7 @@ from tests.tools.previous_release import PREVIOUS
 from tests.tools.remote_user import use_laptop
 from tests.tools.small_client import proposed_id, write_patients
 
-pytestmark = [pytest.mark.slow, pytest.mark.real_exec, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.real_exec, pytest.mark.timeout(900)]
 
 PRINT_SCHEMAS = """
 import json
@@ -133,7 +133,7 @@ def is_listening(address):
         return probe.connect_ex(("127.0.0.1", int(address.partition(":")[2]))) == 0
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("older", ["server", "client"])
 async def test_an_analyst_runs_a_study_and_a_job_across_releases(older, released, tmp_path, monkeypatch):
     server, client = (released, ROOT) if older == "server" else (ROOT, released)

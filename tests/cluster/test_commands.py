@@ -26,7 +26,7 @@ from node.edge.rpc import LISTED_MAX, OperatorClient
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 from node.ledger.contracts.sharing import Register
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.timeout(180)
 
 RECIPE = {
     "label": "ill",
@@ -347,7 +347,7 @@ def test_ages_in_months_are_refused_before_anything_is_published_unless_the_colu
     pair.lepton("east", "job", "withdraw", job)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_from_rows_to_a_model_without_writing_a_column(pair):
     table, draft = pair.root / "patients.csv", pair.root / "drafted.toml"
     table.write_text(rows(200, 0))

@@ -25,7 +25,7 @@ from node.edge.vault.records import to_bytes
 from node.learning.evaluation.baseline import train_baseline
 from tests.tools.postgres import USER
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 MARKER = "private_cohort_rule"
 ROW_MARKER = "Lovelace"

@@ -12,7 +12,7 @@ from node.base.types import Digest, PeerMessage
 from node.edge.storage import FileVoteLog
 from node.ledger.contracts.sharing import Register
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.timeout(120)
 
 
 async def test_full_disk_ends_the_daemon_and_nothing_is_lost_or_signed_twice(tmp_path, tools):

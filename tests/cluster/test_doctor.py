@@ -8,7 +8,7 @@ from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts.sharing import Register
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.timeout(120)
 
 HEALTHY, PROBLEMS, CANNOT_RUN = 0, 1, 2
 

@@ -25,7 +25,7 @@ from node.ledger.contracts.sharing import Register
 from node.ledger.contracts.training import Phase, Stop, training_rounds
 from node.ledger.protocol import LATEST
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(240), pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [pytest.mark.timeout(240), pytest.mark.asyncio(loop_scope="module")]
 
 ROUNDS = 10_000
 """More than the tests can use up on any machine. The proposer stops the job."""
@@ -131,7 +131,7 @@ async def test_killed_while_training(trial):
     await killed_and_back(trial, victim, witness)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_killed_while_leaves_travel(trial):
     victim, witness = "zurich_basel", "budapest"
     await trial.until_training_with_all(witness)
@@ -139,7 +139,7 @@ async def test_killed_while_leaves_travel(trial):
     await killed_and_back(trial, victim, witness)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_killed_while_the_model_is_gathered(trial):
     victim, witness = "budapest", "long_beach"
     await trial.until_training_with_all(witness)

@@ -22,7 +22,7 @@ from node.api import Member
 from node.app.folder.settings import read_settings
 from tests.tools.soak.wires import Wires
 
-pytestmark = [pytest.mark.long, pytest.mark.real_exec, pytest.mark.timeout(1_800)]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.real_exec, pytest.mark.timeout(1_800)]
 
 ORGS = PROPOSER, VICTIM, THIRD = "east", "north", "west"
 ROUNDS = 3

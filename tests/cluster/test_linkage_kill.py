@@ -8,7 +8,7 @@ from pyarrow import parquet
 from node.api import Member
 from node.edge.rpc import OperatorError, topics
 
-pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(600)]
 
 PERSONS = {"bank": range(9_000), "insurer": range(6_000, 15_000)}
 WAIT_S = 240

@@ -10,7 +10,7 @@ from node.app.practice.study import start_study
 from node.base.sandbox.sandbox import why_not
 from tests.tools.manual.reader import Reader
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.usefixtures("forked_tasks")]
+pytestmark = [pytest.mark.timeout(600), pytest.mark.usefixtures("forked_tasks")]
 
 ROOT = Path(__file__).resolve().parents[2]
 PRACTISED = (
@@ -50,7 +50,7 @@ def test_two_organisations_found_a_network_jointly(tmp_path, tools):
     tools.assert_clean(site.logs())
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_the_practice_network_does_what_the_other_pages_type_on_it(tmp_path, tools):
     site = tools.Site(tmp_path, ORGS)
     scenario, _ = write_job(read_scenario("heart"), tmp_path, seed=0)

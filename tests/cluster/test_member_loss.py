@@ -18,7 +18,7 @@ from node.cli.main import lepton as application
 from node.edge.storage import read_card
 from tests.tools.tracking import RECIPE
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.timeout(400)
 
 OPERATIONS = (Path(__file__).parents[2] / "docs" / "operations.md").read_text()
 QUICK = Parameters(round_timeout_ms=500, round_timeout_max_ms=4_000)
@@ -152,7 +152,7 @@ def replace_north(net, number):
     net.until_level()
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_with_a_fourth_member_without_data_a_member_that_lost_its_keys_keeps_its_name(tmp_path, tools):
     site = tools.Site(tmp_path, ("east", "north", "west", "witness"))
     site.found("quartet", QUICK)

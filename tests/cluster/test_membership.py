@@ -14,7 +14,7 @@ from node.base.types import Digest
 from node.edge.rpc import OperatorError
 from node.ledger.contracts.sharing import Register
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 GROWN = 4
 WAIT_S = 180
@@ -96,7 +96,7 @@ def state_of(seen, org):
     return next((member["state"] for member in seen["members"] if member["org"] == org), None)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_one_grows_to_four_and_shrinks_to_one_under_load(tmp_path, tools):
     site = tools.Site(tmp_path, ["m1"])
     site.found("growing")

@@ -14,7 +14,7 @@ from node.base.ml.accounting import cost_of
 from node.core.permits.journal import data_account
 from tests.cluster.test_statistics import Network
 
-pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(600)]
 
 ORGS, IMAGES, EPSILON, BUDGET = ("east", "north"), 200, 4, 5
 DATA_SET = "striped-scans"

@@ -14,7 +14,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.evidence import faults
 from node.ledger.contracts.sharing import Register
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 QUICK = Parameters(round_timeout_ms=500, round_timeout_max_ms=4_000)
 WAIT_S = 60.0

@@ -22,7 +22,7 @@ from node.ledger.contracts.sharing import Authorize, Register
 from tests.tools.stopped_network import StoppedNetwork
 from tests.tools.trial_rows import trial_rows, write_trial
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.timeout(400)
 
 WAIT_S = 150
 RECIPE = {
@@ -135,7 +135,7 @@ def found(tmp_path_factory, tools):
         tools.assert_clean(site.logs())
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_two_of_three_refound_admit_a_third_and_train_with_their_budgets_intact(found, tools):
     net = found("east", "north", "west")
     site, root = net.site, net.root

@@ -34,9 +34,9 @@ from node.edge.transport import free_port
 from node.ledger.contracts import membership
 from node.ledger.protocol import LATEST
 from tests.tools.stopped_network import StoppedNetwork
-from tests.tools.variants import long, sample
+from tests.tools.variants import in_release, sample
 
-pytestmark = [pytest.mark.slow, pytest.mark.smoke, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 ARCHIVES = Path(__file__).parent / "released"
 MEMBERS = ("budapest", "cleveland", "long_beach", "zurich_basel")
@@ -382,7 +382,7 @@ async def upgrade(network: Path, site, protocol: int) -> None:
         ("05d26f6", True),
         ("8f57c5c", True),
         ("d776710", False),
-        *(long(release, False) for release in ("88e1904", "cf12a14", "05d26f6", "8f57c5c")),
+        *(in_release(release, False) for release in ("88e1904", "cf12a14", "05d26f6", "8f57c5c")),
     ],
 )
 async def test_the_members_go_on_together_and_upgrade(network: Path, release: str, stops_early: bool, tools) -> None:
@@ -465,7 +465,7 @@ def test_two_members_refound_the_network(network: Path, release: str, tools) -> 
         assert "before the network was refounded" in refused.stdout + refused.stderr
 
 
-@pytest.mark.parametrize("release", ["8f57c5c", long("d776710")])
+@pytest.mark.parametrize("release", ["8f57c5c", in_release("d776710")])
 async def test_a_purge_finds_the_files_that_the_release_stored(network: Path, tools) -> None:
     await prepare_to_run(network)
     site, folder = tools.Site(network, MEMBERS), network / "zurich_basel"

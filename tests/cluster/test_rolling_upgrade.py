@@ -30,9 +30,9 @@ from node.ledger.protocol import LATEST
 from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import LAUNCHER
 from tests.tools.previous_release import PREVIOUS, RELEASE_0_4, RELEASE_0_5, Release
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
-pytestmark = [pytest.mark.slow, pytest.mark.smoke, pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
+pytestmark = [pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
 
 ORGS = PROPOSER, _, _, LAGGARD = "east", "north", "south", "west"
 UPGRADES = (
@@ -411,7 +411,7 @@ async def share_data(network: MixedNetwork, owner: str, recipient: str) -> None:
     assert (copy / rows.name).read_text() == rows.read_text()
 
 
-@pytest.mark.parametrize("release", [PREVIOUS, long(RELEASE_0_5)], ids=lambda release: release.version)
+@pytest.mark.parametrize("release", [PREVIOUS, in_release(RELEASE_0_5)], ids=lambda release: release.version)
 async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study(network):
     await network.start()
 
@@ -429,7 +429,7 @@ async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study(net
     await query_after_the_upgrade(network, results)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("release", [RELEASE_0_4], ids=[RELEASE_0_4.version])
 async def test_members_upgrade_from_protocol_3(network):
     await network.start()
@@ -449,7 +449,7 @@ async def test_members_upgrade_from_protocol_3(network):
     assert (after.model, after.sums) == (before.model, before.training_round)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("release", [PREVIOUS], ids=[PREVIOUS.version])
 async def test_both_releases_compute_the_same_large_model(network):
     shifts = dict(zip(ORGS, (0.01, 0.02, 0.03, 0.06), strict=True))

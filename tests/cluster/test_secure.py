@@ -18,7 +18,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, Phase, job
 from tests.tools.forking.client import children
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.timeout(400)
 
 ORGS = WITNESS, VICTIM, STRAGGLER, GATE = "east", "north", "south", "west"
 WAIT_S = 150

@@ -7,7 +7,7 @@ from tests.tools.soak.plan import FaultKind
 from tests.tools.soak.run import soak
 from tests.tools.soak.screen import Screen
 
-pytestmark = [pytest.mark.long, pytest.mark.real_exec, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.real_exec, pytest.mark.timeout(300)]
 
 SECONDS = 30
 KINDS = (FaultKind.DISK_FULL, FaultKind.CUT, FaultKind.MANY, FaultKind.STOP, FaultKind.RESET)

@@ -13,16 +13,16 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 ROOT = Path(__file__).resolve().parents[2]
 ORGS = ["budapest", "cleveland", "long_beach", "zurich_basel"]
 DETAILS = ["Protections:", "Weights:", "Notes on the data:", "outputs are in", "SHA-256:"]
 MODULE = [sys.executable, "-P", "-m", "node.cli", "spawn"]
 FORKED_BY_DEFAULT = pytest.mark.parametrize(
-    "forked", [pytest.param(True, id="fork"), pytest.param(False, id="exec", marks=pytest.mark.long)]
+    "forked", [pytest.param(True, id="fork"), pytest.param(False, id="exec", marks=pytest.mark.tier("release"))]
 )
 """A run with exec takes about a minute of CPU, so CI has only one: the test with `--keep`."""
 MEMBER_KEYS = {
@@ -89,7 +89,6 @@ def until_training(site, spawned, tmp_path, tools) -> list[psutil.Process]:
 
 
 @FORKED_BY_DEFAULT
-@pytest.mark.smoke
 def test_four_hospitals_train_together_and_nothing_is_left_running(spawn, tmp_path, tools, forked):
     site = tools.Site(tmp_path / "net", ORGS)
     out = tmp_path / "out.json"
@@ -148,9 +147,9 @@ def test_interrupted_in_mid_training_it_stops_everything(spawn, tmp_path, tools,
     tools.assert_clean(site.logs())
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.real_exec
-@pytest.mark.parametrize("members", [2, long(4)])
+@pytest.mark.parametrize("members", [2, in_release(4)])
 def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without_torch(spawn, tmp_path, tools, members):
     site = tools.Site(tmp_path / "net", ORGS[:members])
     out = tmp_path / "out.json"
@@ -182,7 +181,7 @@ def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without
     site.stop()
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @FORKED_BY_DEFAULT
 def test_killed_in_mid_training_with_keep_the_job_still_finishes(spawn, tmp_path, tools, forked):
     site = tools.Site(tmp_path / "net", ORGS)

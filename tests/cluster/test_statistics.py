@@ -20,7 +20,7 @@ from node.cli.main import lepton as application
 from node.edge.storage.files import PRIVATE_MODE, write_atomically
 from tests.tools.trial_rows import HEADER, trial_rows, write_trial
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 ANALYST = "lab"
 ROWS = {"east": trial_rows(1), "north": trial_rows(2), "west": trial_rows(3)}
@@ -163,7 +163,7 @@ def test_a_regression_survives_a_killed_daemon_and_its_saved_page_verifies(net, 
     net.run("east", "verify", net.root / "fit.html", "--genesis", net.root / "genesis.json")
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_query_runs_during_training_and_then_validates_the_model(net, tools):
     (net.root / "job.json").write_text(json.dumps(JOB))
     job = net.publish("east", "job", "propose", net.root / "job.json")

@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 
 from node.cli.main import lepton
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_tasks")]
+pytestmark = pytest.mark.usefixtures("forked_tasks")
 
 PROGRAM = """
 def run(item, data, config):
@@ -21,7 +21,6 @@ def combine(results, config):
 """
 
 
-@pytest.mark.smoke
 def test_shared_files_are_announced_and_failures_give_an_exit_code(tmp_path, tools, monkeypatch):
     site = tools.Site(tmp_path, ["ada", "bob"])
     site.found("tasks")

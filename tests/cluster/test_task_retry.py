@@ -9,9 +9,9 @@ import pytest
 from typer.testing import CliRunner
 
 from node.cli.main import lepton
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.usefixtures("forked_tasks")]
+pytestmark = [pytest.mark.timeout(300), pytest.mark.usefixtures("forked_tasks")]
 
 MARKER = b"serial-5f1c"
 PROGRAM = """
@@ -36,7 +36,7 @@ def run(item, data, config):
 """
 
 
-@pytest.mark.parametrize("count", [60, long(1_000)])
+@pytest.mark.parametrize("count", [60, in_release(1_000)])
 def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools, monkeypatch, count):
     # Without the sandbox, the program can see whether its faults were repaired.
     monkeypatch.setenv("PATH", str(tmp_path))

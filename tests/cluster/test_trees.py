@@ -19,7 +19,7 @@ from tests.tools.tree_jobs import HEADER, trained_locally, tree_job, tree_rows
 
 __all__ = ["site"]
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(400)]
 
 ROUNDS = 100
 

@@ -16,7 +16,7 @@ from node.edge.storage import read_card
 from node.edge.transport import free_port
 from tests.tools.tracking import RECIPE
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = pytest.mark.timeout(400)
 
 ORGS = ("east", "north", "south", "west")
 QUICK = Parameters(round_timeout_ms=500, round_timeout_max_ms=2_000, heartbeat_ms=1_000)
@@ -76,7 +76,7 @@ def wait_for_round(site, job, orgs):
     status_once(site, "north", has_ended, f"a round of {orgs}")
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_certificates_are_renewed_during_a_job(site, tools, shift_clocks):
     def card(org):
         return read_card(site.folder(org) / "card.json").body

@@ -12,7 +12,7 @@ from node.app.practice.plan import member_names, partition_rows, read_scenario
 from node.ledger.protocol import LATEST
 from tests.tools.soak.wires import Wires
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(240)]
 
 ROUNDS = 6
 DEADLINE_MS = 5_000

@@ -185,8 +185,7 @@ def run_in(root: Path, script: str, *arguments: str) -> str:
     return done.stdout.splitlines()[-1]
 
 
-@pytest.mark.long
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_a_contract_with_all_that_belongs_to_it_takes_few_files_and_works(tmp_path: Path) -> None:
     contract = blocks((ROOT / "node/ledger/contracts/README.md").read_text(), "python")[0]
     touched = build(tmp_path, "Example: a new capability", {"node/ledger/contracts/notices.py": contract})
@@ -197,7 +196,7 @@ def test_a_contract_with_all_that_belongs_to_it_takes_few_files_and_works(tmp_pa
     assert printed == '[[{"owner": "ada", "text": "We halt on Sunday."}], 1]'
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_new_permit_kind_appears_in_every_inbox_and_its_stop_reaches_the_ledger(tmp_path: Path) -> None:
     touched = build(tmp_path, "Adding a kind of permit", {})
 
@@ -218,8 +217,7 @@ def test_new_permit_kind_appears_in_every_inbox_and_its_stop_reaches_the_ledger(
     assert seen["audited"] == [seen["id"], seen["id"]]
 
 
-@pytest.mark.long
-@pytest.mark.slow
+@pytest.mark.tier("release")
 def test_a_new_model_family_takes_few_files_and_is_drafted_trained_shown_and_applied(tmp_path: Path) -> None:
     touched = build(tmp_path, "Adding a model family", {})
     # The members' means are 0.1 and 0.9, and the pooled mean is 0.58.
@@ -258,7 +256,7 @@ def test_a_new_model_family_takes_few_files_and_is_drafted_trained_shown_and_app
         assert (code, reason in errors) == (1, True), errors
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_the_new_family_predicts_a_large_numeric_label_despite_clipping(tmp_path: Path) -> None:
     build(tmp_path, "Adding a model family", {})
     for org, count, base in (("ada", 400, 1000), ("bob", 600, 2000)):

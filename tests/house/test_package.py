@@ -22,14 +22,14 @@ def test_import_loads_no_dependency():
     assert packages - sys.stdlib_module_names == {"lepton", "node"}
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_every_public_name_resolves():
     assert [name for name in dir(lepton) if not hasattr(lepton, name)] == []
     assert "connect" in dir(lepton)
     assert not hasattr(lepton, "missing")
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_wheel_includes_every_package(tmp_path):
     sources = {path.parent.relative_to(ROOT) for top in ("lepton", "node") for path in (ROOT / top).rglob("*.py")}
     for folder in (*sources, "tests"):

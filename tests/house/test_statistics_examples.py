@@ -12,7 +12,7 @@ from sklearn.metrics import mean_tweedie_deviance
 from tests.house.test_example import PAGE, ROOT, build, run_in
 from tests.tools.trial_rows import HEADER, trial_rows, write_trial
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 SITES = {"m1": trial_rows(1, 200), "m2": trial_rows(2, 150)}
 POOLED = [row for rows in SITES.values() for row in rows]
@@ -66,7 +66,7 @@ def use(root, command, sites=SITES, **arguments):
     return json.loads(run_in(root, USE, json.dumps([shlex.split(command), arguments])))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_glm_family_takes_two_files_and_works_from_the_command_line_and_over_http(tmp_path):
     touched = build(tmp_path, "Adding a GLM family", {})
     command = "glm 'days ~ age + arm' --family wald"
@@ -100,7 +100,7 @@ def test_a_glm_family_takes_two_files_and_works_from_the_command_line_and_over_h
     assert "A private study cannot use --family wald" in seen["refusals"]["private"]
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_kind_of_query_takes_six_files_and_hides_small_groups_in_every_client(tmp_path):
     touched = build(tmp_path, "Adding a kind of query", {})
     command = "bartlett cholesterol --by arm"

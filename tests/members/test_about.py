@@ -24,8 +24,6 @@ from tests.tools.sharing import client
 from tests.tools.study_cluster import DAY_MS, study_cluster
 from tests.tools.tree_jobs import tree_members
 
-pytestmark = pytest.mark.slow
-
 ABOUT = {"investigator": "Dr <b>Müller</b>", "ethics_reference": "EC-1", "description": 'Two "lines"\nof text'}
 TABLE = "[about]\n" + "".join(f"{name} = {json.dumps(text)}\n" for name, text in ABOUT.items())
 STUDY = 'name = "a"\npurpose = "b"\nexpires = 2099-01-01\n[columns.age]\n'

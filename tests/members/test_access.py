@@ -68,7 +68,6 @@ def seen(member: ClusterMember, id_: Digest) -> JobView:
 
 
 @pytest.mark.parametrize("ended", ["revoked", "withdrew", "expired"])
-@pytest.mark.smoke
 async def test_agreed_granted_sealed_fetched_trained_on_until_it_ends(ended: str, tmp_path: Path) -> None:
     async with Cluster(2, network="memory") as cluster:
         user = cluster["m2"]

@@ -47,7 +47,7 @@ from node.ledger.contracts.training import Approve, JobTerms, Used
 from node.testing.cluster import Cluster
 from tests.tools.proposals import proposal
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
 OWNER, GRANTEE, HOLDER = OrgId("m1"), OrgId("m2"), OrgId("m3")
 
@@ -273,11 +273,10 @@ async def task_succeeds(net, name, program, folder, *, approved):
     return not task_store.end(task)["failures"]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("forked_programs")
 @pytest.mark.parametrize(
     ("protocol", "approved", "skipped"),
-    [(1, False, ()), (2, True, REPEATED), long(2, True, ())],
+    [(1, False, ()), (2, True, REPEATED), in_release(2, True, ())],
     ids=["unapproved", "approved", "approved, every program"],
 )
 async def test_tasks_follow_the_grant_and_the_owners_approval(protocol, approved, skipped, temporary):

@@ -20,8 +20,6 @@ from node.testing.cluster import WAIT_S, Cluster
 from tests.members.test_opt_out import owner
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant
 
-pytestmark = pytest.mark.slow
-
 BOOK = "insurer/book"
 ROWS = "id,income,bad\n" + "".join(f"c{n},{n * 37 % 101},{n % 2}\n" for n in range(200))
 AGES = "id,age\n" + "".join(f"c{n},{20 + n % 50}\n" for n in range(200))

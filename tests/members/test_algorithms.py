@@ -15,8 +15,6 @@ from tests.members.test_folder_programs import client_of
 from tests.tools.exact_sum import NAME, ExactSum
 from tests.tools.proposals import proposal
 
-pytestmark = pytest.mark.slow
-
 NUMBERS = {"m1": [2**61 - 1, -5], "m2": [2**61 - 1, -(2**60)], "m3": [1, 7]}
 
 

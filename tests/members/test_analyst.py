@@ -13,8 +13,6 @@ from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from tests.tools.study_cluster import ANALYST, WAIT_S, study_cluster
 
-pytestmark = pytest.mark.slow
-
 
 def digests(net, query):
     """The digest of each round's state, as every member can read it."""
@@ -106,7 +104,7 @@ async def test_an_analyst_that_was_offline_fetches_the_result_from_the_last_owne
         assert await net.calls(ANALYST).result(query) == result
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_result_needs_one_owner_that_serves_the_state_on_the_ledger():
     async with study_cluster(1) as net:
         await net.start()

@@ -25,8 +25,6 @@ from tests.tools.forgery import forging
 from tests.tools.sharing import say
 from tests.tools.study_cluster import study_cluster
 
-pytestmark = pytest.mark.slow
-
 TWO = {"approvals": {"people": 2}}
 
 

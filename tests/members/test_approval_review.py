@@ -18,8 +18,6 @@ from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
 from tests.tools.remote_user import command, token_of, use_laptop
 from tests.tools.sharing import add_rows
 
-pytestmark = pytest.mark.slow
-
 STUDY = 'name = "Ages"\npurpose = "<b>pricing</b>"\nexpires = 2099-01-01\n[columns.age]\n'
 RECIPE = LOGISTIC | {"label": "disease", "columns": [{"kind": "numeric", "name": "age"}]}
 WARNING = "m1/patients is registered for “research”, but would be used for “<b>pricing</b>”."

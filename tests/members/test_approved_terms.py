@@ -22,8 +22,6 @@ from tests.members import test_validation
 from tests.tools.proposals import proposal
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
-pytestmark = pytest.mark.slow
-
 RECIPE = test_validation.RECIPE | {"label": "disease", "held_out": False}
 
 

@@ -49,7 +49,6 @@ async def audit(member, *options):
     return done.stdout
 
 
-@pytest.mark.smoke
 async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path):
     async with study_cluster(2, analyst=False) as bench:
         asker, owner = bench.cluster["m1"], bench.cluster["m2"]

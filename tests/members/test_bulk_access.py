@@ -5,8 +5,6 @@ import json
 from dataclasses import replace
 from types import SimpleNamespace
 
-import pytest
-
 from node.app.daemon.job_files import JobFileRequest
 from node.app.daemon.lease_loads import LeaseLoadRequest
 from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
@@ -53,7 +51,6 @@ from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, grant, say
 
 
-@pytest.mark.slow
 async def test_all_other_requests(tmp_path, monkeypatch):
     # The members have no data for the job. If they reported that, it could fail before one of them leaves.
     monkeypatch.setattr(OwnJobs, "self_reports", lambda self: iter(()))

@@ -22,7 +22,6 @@ def laptop(monkeypatch, tmp_path):
     return use_laptop(monkeypatch, tmp_path / "laptop")
 
 
-@pytest.mark.slow
 async def test_an_analyst_without_rows_drafts_proposes_and_queries(laptop, tmp_path):
     async with server() as (member, url, local):
         await local.data.add(write_table(tmp_path / "patients.csv"), "patients", label="Patients", purpose="ward care")
@@ -45,7 +44,6 @@ async def test_an_analyst_without_rows_drafts_proposes_and_queries(laptop, tmp_p
         assert (study.notes, fit.json["rows"]) == ((), 240)
 
 
-@pytest.mark.slow
 async def test_yes_and_no_keep_their_spelling_from_the_table_to_the_result(tmp_path):
     rows = tmp_path / "rows.csv"
     rows.write_text("weight,smokes\n" + "".join(f"{60.5 + at % 17},{('No', 'Yes')[at % 2]}\n" for at in range(80)))
@@ -62,7 +60,6 @@ async def test_yes_and_no_keep_their_spelling_from_the_table_to_the_result(tmp_p
     assert fit.json["terms"][1]["name"] == "smokesYes"
 
 
-@pytest.mark.smoke
 async def test_every_client_shows_other_members_columns_as_text():
     async with Cluster(members=2, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
         codebook = schemas.Register("codebook", "", (declared("sex", "text", levels=("F", EVIL)),))

@@ -19,8 +19,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.membership import Present
 from tests.tools.tree_jobs import trained_locally, tree_job, tree_members, tree_recipe
 
-pytestmark = pytest.mark.slow
-
 
 def on_ledger(member, id_):
     return training.job(view(member.up.store.state, training.CONTRACT), Digest(bytes.fromhex(id_)))
@@ -63,7 +61,7 @@ def assert_centralized(network, job):
     assert open_model(model)[1] == trained_locally(model, list(network.files.values()))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_job_needs_few_blocks_and_reports_its_sums(tmp_path):
     async with tree_members(tmp_path) as network:
         worker = Worker(m1 := network.cluster["m1"])
@@ -84,7 +82,7 @@ async def test_a_job_needs_few_blocks_and_reports_its_sums(tmp_path):
         )
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_the_model_survives_a_missing_link_a_new_node_key_and_a_crash(tmp_path):
     async with tree_members(tmp_path, 4) as network:
         cluster, m1 = network.cluster, network.cluster["m1"]

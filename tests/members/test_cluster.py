@@ -25,7 +25,6 @@ def register(name: str) -> bytes:
 
 
 @pytest.mark.parametrize("network", ["grpc", "memory"])
-@pytest.mark.smoke
 async def test_members_agree_and_one_that_was_away_catches_up(network):
     async with Cluster(members=4, network=network) as cluster:
         first = await cluster["m1"].submit("sharing", "register", register("one"))

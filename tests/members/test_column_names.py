@@ -22,8 +22,6 @@ from tests.members.test_web_studies import confirmed
 from tests.tools.sharing import held_vault
 from tests.tools.workbooks import write_sheet
 
-pytestmark = pytest.mark.slow
-
 HEADER = ["name", "born", "weight", "test"]
 ROWS = [[f"Person{n} Example", f"19{n}-03-01", f"{50 + n % 30}", ("yes", "no")[n % 2]] for n in range(20, 90)]
 
@@ -42,7 +40,6 @@ async def published(member):
     return {one["name"]: [column["name"] for column in one["columns"]] for one in data_sets}
 
 
-@pytest.mark.smoke
 async def test_extract_without_header_is_refused_and_new_names_only_warn(tmp_path):
     said, path = [], tmp_path / "rows.csv"
     async with Cluster(1, network="memory") as cluster, owner(cluster["m1"], say=said.append) as member:

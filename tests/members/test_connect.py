@@ -9,7 +9,7 @@ import pytest
 from node.testing.cluster import Cluster
 from tests.tools.sharing import client
 
-pytestmark = [pytest.mark.slow, pytest.mark.real_exec]
+pytestmark = pytest.mark.real_exec
 
 SCRIPT = """
 import asyncio, atexit, os, sys, warnings

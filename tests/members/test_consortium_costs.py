@@ -9,12 +9,10 @@ from node.ledger.contracts.training import CHAINED_SUMS_MAX
 from tests.tools import consortium
 from tests.tools.virtual_cores import run_on_virtual_cores
 
-pytestmark = pytest.mark.slow
-
 FRAMES_PER_PEER_MAX = 900 / 19
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("members", [4, 6])
 def test_a_regression_has_bounded_blocks_and_syncs_and_linear_frames(members):
     spent = run_on_virtual_cores(members, consortium.regression, math.inf)

@@ -15,8 +15,6 @@ from tests.members.test_opt_out import owner
 from tests.members.test_stop_remains import command, fields, is_granted, replicate, sealed_grant
 from tests.tools.sharing import add_rows, fetched, held_vault, say
 
-pytestmark = pytest.mark.slow
-
 PERSONS = "id,age\n" + "".join(f"p{at},{20 + at}\n" for at in range(9))
 WITH_CARDS = "id,age,card\n" + "".join(f"p{at},{20 + at},c{at}\n" for at in range(9))
 VISITS = "pid,score\n" + "".join(f"p{at},{at % 3}\n" for at in range(8))

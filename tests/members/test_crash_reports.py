@@ -19,7 +19,7 @@ from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
 from tests.members.test_programs import submit, terms, write_rows
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 SOURCE = """\
 import os, time, torch

@@ -34,8 +34,6 @@ from tests.tools.damage import (
 )
 from tests.tools.sharing import add_rows, client, use_held_keys
 
-pytestmark = pytest.mark.slow
-
 ROWS = "x,y\n" + "".join(f"{at / 40},{int(at % 7 < 7 * at / 40)}\n" for at in range(40))
 DATABASES = ("permits.sqlite", "ledger.sqlite", "votes.log")
 PATTERNS = (
@@ -103,8 +101,8 @@ def contents(cluster, entries):
     return keys, journal.checksum_at(entries), rows, {path: path.read_bytes() for path in files}
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2))])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.tier("release")) for seed in (1, 2))])
 async def test_damage_is_harmless_or_named_and_repaired(seed, tmp_path):
     random = Random(seed)
     async with Cluster(4, network="memory") as cluster:

@@ -41,8 +41,6 @@ from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, grant, held_vault, say
 from tests.tools.study_cluster import DAY_MS, study_cluster
 
-pytestmark = pytest.mark.slow
-
 COHORT = "m1/cohort"
 CHANGE = bytes(32)
 WITHOUT_DATA = {Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION, Kind.OFFER}

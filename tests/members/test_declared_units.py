@@ -10,8 +10,6 @@ from tests.members.test_monthly import settled
 from tests.members.test_opt_out import owner
 from tests.tools.study_cluster import study_cluster
 
-pytestmark = pytest.mark.slow
-
 JOB = """
 name = "Kidneys"
 purpose = "tests"

@@ -16,8 +16,6 @@ from tests.members.test_web_studies import write_genesis
 from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import PLAN, study_cluster
 
-pytestmark = pytest.mark.slow
-
 
 async def test_an_amendment_derives_columns_and_an_exact_one_permits_a_verifiable_spline(tmp_path):
     async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as m1:

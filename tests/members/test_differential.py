@@ -12,12 +12,15 @@ from tests.tools.differential.cases import draw
 from tests.tools.differential.compare import compare
 from tests.tools.differential.observe import as_a_job
 
-pytestmark = pytest.mark.slow
 DEFAULT_SEEDS = 4
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(DEFAULT_SEEDS), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(DEFAULT_SEEDS, 200))]
+    "seed",
+    [
+        *range(DEFAULT_SEEDS),
+        *(pytest.param(seed, marks=pytest.mark.tier("release")) for seed in range(DEFAULT_SEEDS, 200)),
+    ],
 )
 async def test_a_generated_job_agrees_with_plain_pytorch(seed, monkeypatch, path_without_bubblewrap):
     # The program writes its trace to a file, which the sandbox would hide.

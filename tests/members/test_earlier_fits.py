@@ -19,8 +19,6 @@ from tests.members.test_web_studies import write_genesis
 from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import rows_of, study_cluster
 
-pytestmark = pytest.mark.slow
-
 MODEL = Glm(response=Variable(column="age"), terms=((Variable(column="score"),),))
 
 
@@ -49,7 +47,7 @@ async def test_a_query_has_only_the_id_of_its_fit_and_its_page_verifies(tmp_path
         assert verify_page(tmp_path / "fit.html", net.cluster.genesis).result | {"id": result.id} == result.json
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_rerun_uses_the_repeated_fits_and_keeps_the_file_names(tmp_path):
     async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as analyst:
         await start_exact(net)

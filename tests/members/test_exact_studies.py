@@ -25,8 +25,6 @@ from tests.members.test_web_studies import confirmed, write_genesis
 from tests.tools.sharing import client
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster, write_rows
 
-pytestmark = pytest.mark.slow
-
 EXACT = {"disclosure": "exact"}
 ACCEPT = {"accept_exact": True}
 UNACCEPTED = "could compute individual values.*pass --accept-exact"
@@ -39,7 +37,6 @@ async def start_exact(net, **terms):
     return net.id
 
 
-@pytest.mark.smoke
 async def test_queries_filter_freely_above_k_pooled_rows_and_continue_without_an_owner():
     async with study_cluster(3, analyst=False) as net:
         write_rows(net.cluster["m3"], rows_of("m3")[:1] * 2)

@@ -22,8 +22,6 @@ from tests.tools.sharing import client, grant, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_members
 
-pytestmark = pytest.mark.slow
-
 DESCRIPTION = {"label": "Visits", "purpose": "tests"}
 
 

@@ -30,9 +30,9 @@ from node.ledger.contracts.registry import CONTRACTS
 from node.testing.cluster import Cluster
 from tests.tools.extremes import ExtremeMember
 from tests.tools.proposals import proposal
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 HONEST, EXTREME = ("ada", "bob", "cid"), "mal"
 HOUR_MS = 3_600_000
@@ -124,9 +124,9 @@ def read_everything(member):
     json.dumps([backend.status(), jobs, models, [backend.read(topic, {}) for topic in topics]], allow_nan=False)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
-    ("version", "waves"), [long(protocol.FIRST, 3), long(protocol.LATEST, 3), (protocol.LATEST, 1)]
+    ("version", "waves"), [in_release(protocol.FIRST, 3), in_release(protocol.LATEST, 3), (protocol.LATEST, 1)]
 )
 @pytest.mark.parametrize("seed", range(int(os.environ.get("EXTREME_SEEDS", "1"))))
 async def test_extreme_transactions_cause_no_unexpected_error(seed, version, waves):

@@ -20,8 +20,6 @@ from tests.members.test_join_lineage import printed_by
 from tests.members.test_opt_out import owner
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, held_vault, say
 
-pytestmark = pytest.mark.slow
-
 DATA = "m2/book"
 BOOK = "id,income,bad\n" + "".join(f"c{at},{at * 37 % 101},{at % 2}\n" for at in range(200))
 CLIENTS = "id,age\n" + "".join(f"c{at},{20 + at % 50}\n" for at in range(200))

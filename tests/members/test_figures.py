@@ -12,8 +12,6 @@ from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
 
-pytestmark = pytest.mark.slow
-
 ROWS = {"m1": 600, "m2": 500, "m3": 100}
 """Of a hundred rows, about twenty are held out: the others hear nothing of them."""
 ROUNDS = 9
@@ -53,7 +51,6 @@ def shown(member, job):
     return member.up.backend.jobs(job)[0]
 
 
-@pytest.mark.smoke
 async def test_a_job_ends_with_its_best_model_and_figures_of_rows_that_nobody_trained_on():
     async with Cluster(members=3, network="memory") as cluster:
         job = await trained(cluster)

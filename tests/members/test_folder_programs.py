@@ -26,7 +26,7 @@ from node.testing.cluster import Cluster
 from tests.tools.proposals import encoded_proposal
 from tests.unit.base.sandbox.test_bundle import write
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 WEIGHTS = random.Random(0).randbytes(2 * PIECE_BYTES + 5)
 DIGEST = Digest(hashlib.sha256(WEIGHTS).digest())
@@ -78,7 +78,6 @@ async def client_of(stack, member, said):
     return await stack.enter_async_context(Member(member.folder.root, say=said.append))
 
 
-@pytest.mark.smoke
 async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job_file, tmp_path):
     scans = write(tmp_path / "scans", {f"{number}.txt": str(number - 10) for number in range(20)})
     (scans / "more").symlink_to(write(tmp_path / "archive", {f"{number}.txt": "-1" for number in range(40)}))

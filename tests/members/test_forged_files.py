@@ -21,8 +21,6 @@ from tests.members.test_approved_terms import RECIPE
 from tests.tools.forgery import forging, refusal
 from tests.tools.study_cluster import study_cluster
 
-pytestmark = pytest.mark.slow
-
 SOURCE = b"x = 1\n"
 DIGEST = hashlib.sha256(SOURCE).digest()
 

@@ -19,8 +19,6 @@ from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, SHARING, owner, ru
 from tests.tools.forgery import refusal
 from tests.tools.sharing import PURPOSE, fetched, say
 
-pytestmark = pytest.mark.slow
-
 BUDGET = privacy.SetBudget(DATA, 1_000, "1e-05")
 TWO_APPROVERS = {"approvals": {"people": 2}}
 
@@ -31,7 +29,6 @@ async def net(tmp_path):
         yield net
 
 
-@pytest.mark.smoke
 async def test_false_snapshot_releases_no_rows_until_an_approver_confirms(tmp_path):
     async with owner(tmp_path, snapshots=Terms(every=5, behind_max=5, keep=1)) as net:
         await net.decide("privacy", "set-budget", BUDGET)

@@ -38,8 +38,6 @@ from tests.tools.forgery import forging, refusal
 from tests.tools.sharing import add_rows, client, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
-pytestmark = pytest.mark.slow
-
 
 async def restart(cluster, org):
     await cluster.kill(org)

@@ -4,7 +4,6 @@ import io
 import json
 from contextlib import aclosing
 
-import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from pyarrow import parquet
 
@@ -31,8 +30,6 @@ from tests.members.test_linkage_runs import bytes_of, traces_of_ids
 from tests.tools.forgery import refusal
 from tests.tools.linkage_members import INSURER, RELAY, SHARED, id_of, linkers
 from tests.tools.sharing import fetched, grant, held_vault, say
-
-pytestmark = pytest.mark.slow
 
 RECIPIENT, HOLDER = RELAY, "vote"
 MATCHED = f"{INSURER}/matched"

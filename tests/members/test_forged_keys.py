@@ -27,8 +27,6 @@ from tests.members.test_validation import train, validation_query
 from tests.tools.forgery import forging
 from tests.tools.study_cluster import ANALYST, WAIT_S, study_cluster
 
-pytestmark = pytest.mark.slow
-
 FORGED_KEY = exchange_public_key(bytes(range(32)))
 
 

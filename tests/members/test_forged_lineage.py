@@ -15,8 +15,6 @@ from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import study_cluster
 from tests.tools.tree_jobs import tree_members
 
-pytestmark = pytest.mark.slow
-
 
 async def hide_studies(net):
     with forging(net.cluster, "analyst") as forger:

@@ -21,8 +21,6 @@ from tests.tools.forgery import forging, refusal
 from tests.tools.linkage_members import BANK, INSURER, PERSONS, RELAY, linkers
 from tests.tools.sharing import say
 
-pytestmark = pytest.mark.slow
-
 TERMS = Terms(BANK, INSURER, Purpose.COUNT, (IdField("national id", IdKind.TEXT),))
 CHALLENGE = bytes(32)
 

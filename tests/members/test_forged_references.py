@@ -38,8 +38,6 @@ from tests.tools.forgery import forging, refusal
 from tests.tools.sharing import PURPOSE, add_rows, client, grant, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
-pytestmark = pytest.mark.slow
-
 
 async def test_program_that_was_swapped_after_its_review_is_not_allowed(tmp_path):
     async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner, client(cluster[M2]) as other:

@@ -23,8 +23,6 @@ from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS, job_of, propo
 from tests.tools.forgery import forging, refusal
 from tests.tools.sharing import PURPOSE, add_rows, client, grant, say, use_held_keys
 
-pytestmark = pytest.mark.slow
-
 WAIT_S = 120
 COPYING = """
 import shutil

@@ -26,8 +26,6 @@ from tests.tools.forgery import forging, refusal
 from tests.tools.sharing import add_rows, client, fetched, use_held_keys
 from tests.tools.study_cluster import study_cluster
 
-pytestmark = pytest.mark.slow
-
 PEOPLE = "id,age\n" + "".join(f"p{number},{number}\n" for number in range(30))
 TREES = {name: value for name, value in RECIPE.items() if name != "training"} | {
     "model": {"kind": "trees", "n_estimators": 1, "max_depth": 2, "max_bin": 8}

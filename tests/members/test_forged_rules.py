@@ -12,8 +12,6 @@ from node.ledger.contracts.contract import view
 from tests.tools.forged_sharing import DATA, SHARING, owner, rule_set
 from tests.tools.sharing import add_rows, fetched, say
 
-pytestmark = pytest.mark.slow
-
 NO_PERMIT = Refusal.NO_PERMIT.value
 
 

@@ -17,8 +17,6 @@ from node.ledger.contracts.contract import view
 from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, owner, rule_set
 from tests.tools.sharing import PURPOSE, add_rows, client, fetched, say, use_held_keys
 
-pytestmark = pytest.mark.slow
-
 OTHER_VERSION = Refusal.OTHER_VERSION.value
 OTHER_TERMS = Refusal.OTHER_TERMS.value
 

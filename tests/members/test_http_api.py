@@ -37,8 +37,6 @@ from tests.members.test_web_studies import write_genesis
 from tests.tools.sharing import add_rows
 from tests.tools.trial_rows import trial_rows, write_trial
 
-pytestmark = pytest.mark.slow
-
 UNKNOWN = "f" * 64
 QUERIES = {
     "stats.count": {},
@@ -197,7 +195,6 @@ async def test_every_method_is_permitted_to_exactly_its_roles(site):
             assert (await net.http.post(path, json={})).json()["error"]["type"] == "Unauthorized"
 
 
-@pytest.mark.smoke
 async def test_an_analyst_proposes_queries_and_downloads_with_json_alone(site, tmp_path):
     async with site() as net:
         analyst, approver = net.analyst, net.approver

@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from node.analytics.spec.formula.models import cox_query, glm_query, with_options
 from node.app.documents.result_page import verify_page
 from node.core.permits import EgressPolicy
@@ -11,8 +9,6 @@ from tests.members.test_exact_studies import start_exact
 from tests.members.test_web_studies import write_genesis
 from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
-
-pytestmark = pytest.mark.slow
 
 
 async def test_an_owner_restarts_with_the_same_imputations_and_its_policy_covers_the_sites_of_cox(tmp_path):

@@ -92,7 +92,6 @@ def test_every_item_names_an_operation():
     assert operations <= OPERATIONS.keys()
 
 
-@pytest.mark.slow
 async def test_all_readers_show_the_same_items_filtered_by_role(tmp_path, monkeypatch):
     use_laptop(monkeypatch, tmp_path / "laptop")
     async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (m1, login, admin):

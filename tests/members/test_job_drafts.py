@@ -11,8 +11,6 @@ from node.testing.cluster import Cluster
 from tests.members.test_figures import write_rows
 from tests.members.test_folder_programs import client_of
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("protocol", [4, 5])
 async def test_pooled_metrics_are_drafted_and_sent_only_from_protocol_5(tmp_path, protocol):

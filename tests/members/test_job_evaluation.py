@@ -40,7 +40,7 @@ from tests.tools.forgery import forging, refusal
 from tests.tools.remote_user import command
 from tests.tools.tree_jobs import HEADER, tree_job, tree_rows
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 ROWS = {"m1": 300, "m2": 200, "m3": 100, "m4": 20}
 JOB = {"name": "Illness", "purpose": "tests", "rounds": 2, "recipe": RECIPE}

@@ -33,8 +33,6 @@ from tests.tools.linkage_members import BANK, id_of, linkers, table
 from tests.tools.sharing import add_rows, fetched, grant, held_vault, say
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
-pytestmark = pytest.mark.slow
-
 LABS = "id,level\n" + "".join(f"{at},1\n" for at in range(9))
 FIRST_PERSON = "001,1.5,0\n"
 UNKNOWN_PERSON = "099,1.5,0\n"
@@ -59,7 +57,7 @@ def named(notes, code, field):
     return [note.fields[field] for note in notes if has_code(note, code)]
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_rebuild_updates_chains_in_order_and_only_when_asked(add):
     notes = []
     async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:

@@ -23,8 +23,6 @@ from tests.members.test_opt_out_elsewhere import share_held_keys
 from tests.tools.sharing import add_rows, fetched, grant, held_vault, say
 from tests.tools.study_cluster import study_cluster
 
-pytestmark = pytest.mark.slow
-
 PERSONS = "id,age,sex\n" + "".join(f"{at},{20 + at},{'FM'[at % 2]}\n" for at in range(1, 21))
 VISITS = "patient,score,disease\n" + "".join(f"{at // 2:03},{at / 4},{at % 2}\n" for at in range(4, 46))
 ON = "id=patient"

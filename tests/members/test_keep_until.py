@@ -27,7 +27,7 @@ from tests.tools.sharing import client
 from tests.tools.study_cluster import DAY_MS, WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_members
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 
 def day(days):

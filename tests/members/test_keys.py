@@ -90,7 +90,6 @@ async def test_certificates_that_expired_at_all_members_can_be_renewed():
         assert cluster["m1"].up.renewal.warnings() == []
 
 
-@pytest.mark.smoke
 async def test_a_revoked_tls_key_is_cut_at_once_and_its_owner_comes_back_with_a_new_one():
     async with Cluster(members=4) as cluster:
         victim, others = cluster["m4"], [cluster[name] for name in ("m1", "m2", "m3")]

@@ -22,8 +22,6 @@ from tests.members.test_web_studies import confirmed
 from tests.tools.remote_user import token_of
 from tests.tools.sharing import add_rows, client
 
-pytestmark = pytest.mark.slow
-
 PATIENTS = 'nid,age,"weight, kg"\n' + "".join(f"{at},{20 + at},70\n" for at in range(1, 21)) + ",50,70\n20,41,70\n"
 REGISTRY = "person,stage\n" + "".join(f"{at:04},{at % 4}\n" for at in range(14, 44))
 
@@ -34,7 +32,7 @@ async def type_at(member, *words):
     return " ".join(f"{done.output} {done.exception or ''}".replace("│", " ").split())
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
     async with Cluster(2, network="memory") as cluster, client(m1 := cluster["m1"]) as own, client(m2 := cluster["m2"]):
         await add_rows(cluster, "m1/patients", PATIENTS, tmp_path)

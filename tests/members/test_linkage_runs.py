@@ -26,8 +26,6 @@ from tests.tools.forgery import refusal
 from tests.tools.linkage_members import BANK, INSURER, PERSONS, RELAY, SHARED, id_of, linkers
 from tests.tools.sharing import held_vault, say
 
-pytestmark = pytest.mark.slow
-
 DELTA = f"{1e-5:.16e}"
 LAST_POSITION = 1
 """That of the partner's last message in a small match."""
@@ -84,7 +82,7 @@ def bytes_of(path):
     return path.read_bytes() if path.exists() else b""
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("killed", [BANK, INSURER])
 async def test_a_kill_midway_costs_one_attempt_and_an_offline_peer_none(tmp_path, killed):
     (other,) = PERSONS.keys() - {killed}

@@ -3,7 +3,6 @@
 import sqlite3
 from contextlib import closing
 
-import pytest
 from openpyxl import Workbook
 
 from node.app.consent.entries.linkages import shown_linkage
@@ -11,8 +10,6 @@ from node.app.daemon.linkages.channel import Channel, StatusRequest
 from node.testing.cluster import WAIT_S
 from tests.members.test_opt_out import DESCRIPTION, owner
 from tests.tools.linkage_members import BANK, INSURER, PERSONS, SHARED, id_of, linkers
-
-pytestmark = pytest.mark.slow
 
 EXCLUDED = 20
 

@@ -24,8 +24,6 @@ from tests.members.test_opt_out_elsewhere import share_held_keys
 from tests.tools.linkage_members import inline_request
 from tests.tools.sharing import add_rows, held_vault
 
-pytestmark = pytest.mark.slow
-
 AGES = range(100, 130)
 CUSTOMERS = "nid,card,age\n" + "".join(f"P{age // 2:03},c{age // 2},{age}\n" for age in AGES) + ",c0,1\n"
 """Each person has two rows, and the last row has no id."""

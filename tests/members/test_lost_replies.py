@@ -27,8 +27,6 @@ from tests.members.test_web_sub_path import free_address
 from tests.tools.middleboxes import LossyProxy
 from tests.tools.remote_user import token_of, use_laptop, write_chain
 
-pytestmark = pytest.mark.slow
-
 FAULTS = ("timeout", "cut", "truncated", "refused")
 
 

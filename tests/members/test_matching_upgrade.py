@@ -11,8 +11,6 @@ from tests.tools.coded_rows import LOGISTIC, job_of
 from tests.tools.study_cluster import PLAN, study_cluster, write_rows
 from tests.tools.tree_jobs import tree_members
 
-pytestmark = pytest.mark.slow
-
 AS_BEFORE = ("matching=0.4",)
 """The hint that the import gives such an approval's selection."""
 

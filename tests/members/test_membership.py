@@ -91,7 +91,6 @@ async def test_one_grows_to_seven_and_shrinks_to_one_under_load() -> None:
 
 
 @pytest.mark.timeout(60)
-@pytest.mark.smoke
 async def test_a_removed_member_is_cut_on_its_open_streams_as_soon_as_its_removal_is_in_force() -> None:
     async with Cluster(members=4) as cluster:
         others = [cluster[f"m{number}"] for number in (1, 2, 3)]

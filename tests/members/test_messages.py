@@ -12,8 +12,6 @@ from tests.members.test_reviews import PLAN, hospital
 from tests.members.test_web import Browser
 from tests.tools.remote_user import token_of
 
-pytestmark = pytest.mark.slow
-
 
 async def test_a_refusal_of_a_study_reaches_python_http_and_the_chinese_dashboard(tmp_path):
     plan = PLAN.replace("[columns]", "[columns]\nvalue = { range = [0, 1] }")

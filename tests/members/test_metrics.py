@@ -7,7 +7,6 @@ import re
 import urllib.request
 from pathlib import Path
 
-import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from node.app.admin.doctor.watch import SelfCheck
@@ -32,7 +31,6 @@ async def scrape(address: str) -> dict[tuple[str, ...], float]:
     return {(one.name, *one.labels.values()): one.value for one in samples if one.name.startswith("lepton_")}
 
 
-@pytest.mark.smoke
 async def test_every_metric_is_there_from_the_start_and_follows_what_happens():
     address = f"127.0.0.1:{free_port()}"
     async with Cluster(members=4, network="memory") as cluster:

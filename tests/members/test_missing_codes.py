@@ -18,8 +18,6 @@ from tests.tools.coded_rows import LOGISTIC, TREES, coded_rows, job_of
 from tests.tools.sharing import add_rows
 from tests.tools.tree_jobs import tree_members
 
-pytestmark = pytest.mark.slow
-
 STOP = "weight has 999 in 50 rows.* --missing weight=999.* --real weight=999"
 
 
@@ -32,7 +30,7 @@ def files_with(text, folder):
     return {path.name for path in folder.rglob("*") if path.is_file() and text in path.read_bytes()}
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("recipe", "in_vault"), [(LOGISTIC, False), (TREES, True)], ids=["file", "trees in vault"])
 async def test_declared_codes_give_the_model_of_a_clean_file_after_a_restart(tmp_path, recipe, in_vault):
     async with tree_members(tmp_path, 2) as network:

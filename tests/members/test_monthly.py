@@ -28,8 +28,6 @@ from tests.tools.remote_user import command, token_of
 from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster
 
-pytestmark = pytest.mark.slow
-
 OPEN_SEX = {"kind": "categorical", "levels": ("F",), "open": True}
 EXACT = {"disclosure": "exact", "columns": PLAN["columns"] | {"sex": OPEN_SEX}}
 FOLLOW = {"data_set": "rows", "accept_exact": True, "follow": True}
@@ -72,7 +70,6 @@ async def follow_states(member):
     return [permit["state"] for permit in await member.permits.list(all=True) if permit["kind"] == "follow"]
 
 
-@pytest.mark.smoke
 async def test_a_refresh_moves_all_sites_at_once_and_asks_only_owners_that_do_not_follow(tmp_path):
     questions = []
     async with (

@@ -89,7 +89,6 @@ def recorded(cluster, text):
     return any(text in file.read_text() for file in cluster["m1"].folder.notifications.glob("*.json"))
 
 
-@pytest.mark.smoke
 async def test_a_decision_gets_one_message_and_one_reminder_without_the_proposers_text(cluster, mailbox):
     async with notifying(cluster, mailbox.url, remind_hours=1e-5):
         job = await propose(cluster["m2"], "Sign in at evil.example")

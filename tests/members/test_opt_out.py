@@ -40,8 +40,6 @@ from tests.tools.sharing import add_rows, client, fetched, grant, held_vault, us
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
 
-pytestmark = pytest.mark.slow
-
 DATA = "m2/rows"
 DESCRIPTION = {"label": "Rows", "purpose": "tests"}
 AGES = Table1(variables=("age",))
@@ -88,7 +86,6 @@ async def assert_results_lack(bench, persons):
 
 
 @pytest.mark.parametrize("protocol", [3, 4])
-@pytest.mark.smoke
 async def test_a_study_pauses_and_resumes_without_the_persons(tmp_path, protocol):
     questions = []
     async with (

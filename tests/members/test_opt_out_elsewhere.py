@@ -20,8 +20,6 @@ from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in
 from tests.tools.sharing import add_rows, held_vault
 
-pytestmark = pytest.mark.slow
-
 
 def table(*ids, column="id", other="age"):
     return f"{column},{other}\n" + "".join(f"{id_},50\n" for id_ in ids)
@@ -69,7 +67,6 @@ async def test_other_data_sets_with_the_ids_are_named_and_keep_their_rows(tmp_pa
         assert (ids_in(m1, "patients"), len(ids_in(m1, "labs"))) == (["9"], 4)
 
 
-@pytest.mark.smoke
 async def test_also_covers_the_picked_data_sets_after_one_question(tmp_path):
     notes, questions = [], []
     async with (

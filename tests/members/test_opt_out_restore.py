@@ -24,8 +24,6 @@ from tests.tools.sharing import add_rows, client, fetched, grant, held_vault, sa
 from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
 
-pytestmark = pytest.mark.slow
-
 
 async def exclude_and_restore(cluster, tmp_path, persons, *, keeps_trail):
     """Exclude the persons one by one, and then restore m2's vault from before that."""

@@ -11,8 +11,6 @@ from tests.tools.sharing import add_rows, held_vault
 from tests.tools.study_cluster import rows_of, study_cluster
 from tests.tools.workbooks import write_sheet
 
-pytestmark = pytest.mark.slow
-
 VISIBLE = ("visible-rows",)
 REFRESHED = table(rows=rows_of("m3"))
 """Has the persons 35 to 39 too."""

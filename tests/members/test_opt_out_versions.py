@@ -22,8 +22,6 @@ from tests.members.test_opt_out import DESCRIPTION, owner, stored
 from tests.tools.sharing import held_vault, use_held_keys
 from tests.tools.site_tables import NUMERIC, plan_of, source_of
 
-pytestmark = pytest.mark.slow
-
 
 def ids_in(member):
     vault = held_vault(member)

@@ -24,8 +24,6 @@ from tests.tools.sharing import held_vault
 from tests.tools.study_cluster import study_cluster
 from tests.tools.workbooks import write_sheet
 
-pytestmark = pytest.mark.slow
-
 
 def write_original(path, text):
     if path.suffix == ".xlsx":

@@ -17,7 +17,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 from tests.unit.base.sandbox.test_bundle import write
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 PROGRAM = """
 import os, pathlib, sys, torch

@@ -65,7 +65,6 @@ async def command(cluster, *words):
     return result.stdout
 
 
-@pytest.mark.smoke
 async def test_stopping_a_grant_revokes_it_and_bars_automatic_grants(tmp_path):
     async with granted(tmp_path) as (cluster, member, id_):
         (listed,) = await member.permits.list()

@@ -22,8 +22,6 @@ from tests.tools.forged_sharing import DATA, owner
 from tests.tools.forgery import refusal
 from tests.tools.sharing import say
 
-pytestmark = pytest.mark.slow
-
 OTHER_KEY = Refusal.OTHER_KEY.value
 
 

@@ -19,8 +19,6 @@ from tests.members.test_scripts import SETTINGS, finished, outputs, start
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import write_genesis
 
-pytestmark = pytest.mark.slow
-
 SITES = ("m1", "m2", "m3", "m4")
 ROUNDS = 5
 SCRIPT = f"""\

@@ -54,7 +54,6 @@ async def ask(cluster, asker, source, request):
     return await anext(cluster[asker].up.transport.fetch(source, encode(ask_for(request))))
 
 
-@pytest.mark.smoke
 async def test_a_budget_is_charged_explained_and_audited(tmp_path):
     async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)

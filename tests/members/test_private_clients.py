@@ -18,8 +18,6 @@ from tests.tools.private_registry import STUDY, write_registry
 from tests.tools.remote_user import command, token_of
 from tests.tools.sharing import use_held_keys
 
-pytestmark = pytest.mark.slow
-
 
 @asynccontextmanager
 async def private_study(folder, text=STUDY):
@@ -40,7 +38,6 @@ async def spent_percent(local):
     return round(100 * privacy["spent"] / privacy["limit"])
 
 
-@pytest.mark.smoke
 async def test_a_remote_analyst_previews_pays_once_and_saves_a_page_that_verifies(tmp_path):
     async with private_study(tmp_path) as (cluster, local, url, browser):
         login = {"LEPTON_REMOTE": url, "LEPTON_TOKEN": token_of(cluster["m1"], "ana", "admin")}

@@ -11,8 +11,6 @@ from tests.tools.sharing import add_rows, held_vault
 from tests.tools.study_cluster import study_cluster
 from tests.tools.workbooks import write_sheet
 
-pytestmark = pytest.mark.slow
-
 
 async def test_a_workbook_is_refused_until_it_is_added_in_another_format(tmp_path):
     (tmp_path / "rows.csv").write_text(table_of("m1"))

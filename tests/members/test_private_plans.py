@@ -8,8 +8,6 @@ from tests.members.test_private_studies import ROWS, add_budgets, table_of
 from tests.tools.sharing import client
 from tests.tools.study_cluster import study_cluster
 
-pytestmark = pytest.mark.slow
-
 
 async def test_a_draft_is_confirmed_proposed_and_amended(tmp_path):
     (table := tmp_path / "draft.csv").write_text(table_of("m1"))

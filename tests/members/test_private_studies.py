@@ -34,8 +34,6 @@ from tests.members.test_web_studies import confirmed
 from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
-pytestmark = pytest.mark.slow
-
 COLUMNS = {
     "id": {"kind": "numeric", "identifier": True},
     "age": {"kind": "numeric", "range": (18.0, 100.0)},

@@ -45,7 +45,6 @@ JOB = {
 TABLE = "canary,unused,weight,ill\n" + "".join(f"c{index},,1000,1\n" for index in range(ROWS))
 
 
-@pytest.mark.smoke
 async def test_committed_updates_are_clipped_and_carry_the_noise_that_was_paid_for(tmp_path):
     proposal = read_proposal(tmp_path, job=JOB, count=1, protocol=LATEST)
     async with Cluster(1, network="memory") as cluster, client(cluster[M1]) as member:

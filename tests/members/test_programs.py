@@ -24,8 +24,6 @@ from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
 
-pytestmark = pytest.mark.slow
-
 ROUNDS = 4
 
 
@@ -66,7 +64,7 @@ def seen(cluster, job):
     return [member.up.backend.jobs(job)[0] for member in cluster.running]
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_program_is_trained_together_and_another_job_goes_on_from_it(monkeypatch):
     async with Cluster(members=3, network="memory") as cluster:
         job = await proposed(cluster, builtin_programs()["perceptron"])

@@ -33,7 +33,7 @@ from tests.tools.sharing import client
 from tests.tools.study_cluster import study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 JOB = {
     "name": "heart",
@@ -94,7 +94,6 @@ async def stored(network, job):
     return id_
 
 
-@pytest.mark.smoke
 async def test_a_purged_job_leaves_no_file_and_stays_away_after_a_restart(tmp_path):
     async with tree_members(tmp_path, 2, 100) as network:
         m1, m2 = network.cluster["m1"], network.cluster["m2"]

@@ -24,15 +24,12 @@ from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
 from tests.tools.approvals import pending_at
 from tests.tools.proposals import proposal
 from tests.tools.study_cluster import ANALYST, COUNT, WAIT_S, rows_of, study_cluster
-from tests.tools.variants import long
-
-pytestmark = pytest.mark.slow
+from tests.tools.variants import in_release
 
 OLDER = Count(cohort="older")
 
 
-@pytest.mark.parametrize("count", [2, long(QUERIES_AT_ONCE_MAX + 2)])
-@pytest.mark.smoke
+@pytest.mark.parametrize("count", [2, in_release(QUERIES_AT_ONCE_MAX + 2)])
 async def test_an_analyst_without_data_gets_masked_counts_and_only_results_stay_on_disk(count):
     async with study_cluster() as net:
         await net.start()
@@ -60,7 +57,9 @@ async def test_an_analyst_without_data_gets_masked_counts_and_only_results_stay_
         assert not net.calls(ANALYST).data.workers
 
 
-@pytest.mark.parametrize(("owners", "analyst"), [long(2, False), long(1, False), long(2, True), long(1, True)])
+@pytest.mark.parametrize(
+    ("owners", "analyst"), [in_release(2, False), in_release(1, False), in_release(2, True), in_release(1, True)]
+)
 async def test_small_networks(owners, analyst):
     async with study_cluster(owners, analyst=analyst) as net:
         await net.start()
@@ -76,7 +75,7 @@ STEPS = [("commit", 0), ("prepared", 0), ("commit-masked", 0), ("reduced", 0), (
 
 @pytest.mark.parametrize(
     ("victim", "after", "steps"),
-    [("m1", True, STEPS[2:3]), long("m1", False, STEPS), long("m1", True, STEPS)],
+    [("m1", True, STEPS[2:3]), in_release("m1", False, STEPS), in_release("m1", True, STEPS)],
 )
 async def test_a_restarted_member_continues_in_every_phase(victim, after, steps):
     async with study_cluster(protocol=4) as net:
@@ -94,7 +93,7 @@ async def test_a_restarted_member_continues_in_every_phase(victim, after, steps)
         await net.cluster.until(lambda: not net.sealed(victim), WAIT_S)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_regression_and_a_cohort_table_equal_those_of_the_pooled_rows():
     async with study_cluster() as net:
         await net.start()
@@ -109,7 +108,7 @@ async def test_a_regression_and_a_cohort_table_equal_those_of_the_pooled_rows():
         assert (await net.result(table))["result"]["rows"] == len(rows)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_query_waits_for_an_offline_site_and_ends_after_ten_minutes():
     async with study_cluster(protocol=4) as net:
         await net.start()
@@ -158,7 +157,7 @@ async def test_intermediate_states_are_encrypted_and_never_served_or_fetched():
         assert await net.calls("m2").result(done) == result
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_site_never_contributes_from_a_state_that_all_others_agree_on(monkeypatch):
     async with study_cluster(protocol=4) as net:
         await net.start()
@@ -226,7 +225,7 @@ async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
         assert net.read("m1", "query", query=cancelled.hex())["state"] == "waiting"
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_site_that_vetoes_after_the_first_round_commits_nothing_and_leaves():
     async with study_cluster(protocol=4) as net:
         await net.start()
@@ -269,7 +268,7 @@ async def test_the_worker_stays_warm_survives_a_crash_and_stops_with_its_study()
         await net.cluster.until(lambda: not workers and client.pid is None, WAIT_S)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_queries_run_during_a_training_job_without_changing_its_status():
     recipe = {
         "label": "disease",

@@ -16,8 +16,6 @@ from node.ledger.contracts import membership
 from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
-pytestmark = pytest.mark.slow
-
 LEVELS = ("a", "b", "c")
 PLAN = {
     "columns": {"g": {"kind": "categorical", "levels": LEVELS}},

@@ -15,8 +15,6 @@ from tests.tools.approvals import lose_approval
 from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
-pytestmark = pytest.mark.slow
-
 
 async def test_a_study_answers_again_after_its_lost_or_stopped_approval_is_repeated():
     async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as owner:

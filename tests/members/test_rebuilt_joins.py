@@ -20,8 +20,6 @@ from tests.members.test_opt_out import owner
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, held_vault, say
 from tests.unit.api.test_thresholds import train
 
-pytestmark = pytest.mark.slow
-
 EXPORT = "record_id,redcap_repeat_instrument,redcap_repeat_instance,mrn,card,day,sbp\n" + "".join(
     f"{at},,,m{at},k{at},,\n{at},bp,1,,,1,1{at}0\n{at},bp,2,,,2,1{at}5\n" for at in (1, 2, 3)
 )

@@ -11,8 +11,6 @@ from node.analytics.spec.query import Analysis
 from node.analytics.worker.rehearsal import LocalStudy
 from tests.tools.study_cluster import PLAN, study_cluster
 
-pytestmark = pytest.mark.slow
-
 COHORTS = {"all": {}, "few": {"where": ("age >= 97",)}}
 QUERIES = (Count(), Crosstab(row="sex", column="disease"), Table1(variables=("sex",), by="site"), Count(cohort="few"))
 

@@ -69,7 +69,6 @@ def suggestion(output, verb):
     return shlex.split(re.search(rf"lepton (--remote \S+ \w+ {verb} .*)", output)[1])
 
 
-@pytest.mark.slow
 async def test_an_analyst_and_an_approver_run_a_study_with_the_suggested_commands(laptop, tmp_path):
     async with server() as (member, url, local):
         await register(local, write_table(tmp_path / "patients.csv"))
@@ -100,7 +99,6 @@ async def test_an_analyst_and_an_approver_run_a_study_with_the_suggested_command
     assert {path.name for path in laptop.iterdir()} == {"sample.csv", "study.toml", "fit.html", "fit.json"}
 
 
-@pytest.mark.smoke
 async def test_results_questions_and_errors_are_those_of_the_local_client(laptop, tmp_path):
     questions = []
     async with (
@@ -164,7 +162,6 @@ async def test_a_second_approver_confirms_remotely(laptop, tmp_path):
         assert (await second.studies.get(study.id))["state"] == "active"
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("forked_programs")
 async def test_a_script_is_proposed_remotely_allowed_after_review_and_trained(laptop, monkeypatch):
     monkeypatch.setenv("LEPTON_UNCONFINED", "1")
@@ -200,7 +197,7 @@ async def test_a_script_is_proposed_remotely_allowed_after_review_and_trained(la
         assert (laptop / "model.safetensors").read_bytes() == (await local.models.show(job.id)).path.read_bytes()
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_table_job_is_drafted_trained_and_used_from_the_command_line(laptop, tmp_path, monkeypatch):
     async with server() as (member, url, local):
         await register(local, write_table(tmp_path / "patients.csv"))
@@ -226,8 +223,7 @@ async def test_a_table_job_is_drafted_trained_and_used_from_the_command_line(lap
         assert json.loads((laptop / "predictions.json").read_text()) == pytest.approx(expected.answers)
 
 
-@pytest.mark.long
-@pytest.mark.slow
+@pytest.mark.tier("release")
 async def test_the_other_commands_work_without_a_folder(laptop, tmp_path):
     async with server() as (member, url, local):
         await register(local, write_table(tmp_path / "patients.csv"))

@@ -27,7 +27,7 @@ from tests.tools.remote_user import token_of, use_laptop
 from tests.tools.sharing import PURPOSE, add_rows, client, use_held_keys
 from tests.tools.small_client import Laptop
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sandbox.why_not() is not None, reason="needs a sandbox")]
+pytestmark = [pytest.mark.skipif(sandbox.why_not() is not None, reason="needs a sandbox")]
 
 WAIT_S = 90
 SCALE = """
@@ -375,7 +375,7 @@ def has_declined(member):
     return all(tasks.runner(book, id_, member.org).declined for id_ in tasks.active(book))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_backtest_with_a_broken_lender_is_diagnosed_and_retried(laptop, monkeypatch, keys_in_memory):
     (laptop / "backtest.py").write_text(BACKTEST)
     (laptop / "task.toml").write_text('program = "backtest.py"\nsplit = 1000\nitem_run_at_most = "2 s"\nattempts = 1\n')
@@ -409,7 +409,7 @@ async def test_backtest_with_a_broken_lender_is_diagnosed_and_retried(laptop, mo
         assert confined == {True}
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.real_exec
 async def test_admin_offers_and_leases_from_a_laptop(laptop, monkeypatch):
     small = Laptop(sys.executable, tuple(COMPLETE_MODULES))

@@ -16,8 +16,6 @@ from tests.members.test_private_clients import private_study, spent_percent
 from tests.members.test_remote import server
 from tests.tools.remote_user import command, token_of, use_laptop
 
-pytestmark = pytest.mark.slow
-
 STUDY = """
 name = "wards"
 purpose = "research"

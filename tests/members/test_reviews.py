@@ -15,8 +15,6 @@ from tests.members.test_two_approvers import events
 from tests.members.test_web import Browser, dashboard
 from tests.tools.sharing import add_rows
 
-pytestmark = pytest.mark.slow
-
 TABLE = "id,age,ill\n" + "".join(f"P{at:03},{20 + at % 50},{int(at * 7 % 11 < 4)}\n" for at in range(60))
 PLAN = f"""
 name = "One patient"

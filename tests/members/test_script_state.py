@@ -13,7 +13,7 @@ from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, finished, outputs
 from tests.tools.environments import create_environment
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.tier("release")
 
 SCRIPT = """\
 # /// script

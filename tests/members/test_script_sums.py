@@ -17,7 +17,7 @@ from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, WAIT_S, finished, outputs, start
 from tests.tools.script_sums import SCRIPT, expected, write_site
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 ORGS = ("m1", "m2", "m3")
 
@@ -64,7 +64,6 @@ async def start_until_paused(cluster, stack, job_file, paused, data):
     return clients, job
 
 
-@pytest.mark.smoke
 async def test_totals_survive_a_restart_and_stay_the_same_for_other_participants(job_file, paused, tmp_path):
     job_file.write_text(job_file.read_text().replace('secure = "auto"', "secure = false"))
 
@@ -113,7 +112,7 @@ async def test_a_member_cannot_change_its_value_after_reading_a_total(job_file, 
     assert any("another masked total" in error for error in errors)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_job_fails_instead_of_summing_without_a_member_that_has_left(job_file, paused):
     async with Cluster(members=3, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
         text = job_file.read_text().replace('secure = "auto"', "secure = false")
@@ -129,7 +128,7 @@ async def test_a_job_fails_instead_of_summing_without_a_member_that_has_left(job
     assert "m3 has left" in error
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_the_sums_wait_for_a_member_that_round_0_has_dropped(job_file):
     job_file.write_text(job_file.read_text().replace('secure = "auto"', "secure = false"))
 

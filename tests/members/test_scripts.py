@@ -15,7 +15,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 from tests.tools.scripts import LOOP, new_model, write_data, write_script
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 SETTINGS = {"learning": {"unconfined": True}}
 WAIT_S = 240
@@ -39,7 +39,6 @@ async def finished(cluster, job):
     assert set(failures()) == {""}
 
 
-@pytest.mark.smoke
 async def test_one_member_follows_the_original_script(tmp_path):
     data, original = write_data(tmp_path / "rows.pt"), write_script(tmp_path / "original", "range(3)")
     torch.save(torch.nn.Linear(4, 6).state_dict(), weights := tmp_path / "first.pt")

@@ -33,8 +33,6 @@ from tests.members import test_private_studies as private
 from tests.tools.forgery import forging
 from tests.tools.study_cluster import ANALYST, PLAN, WAIT_S, Hold, rows_of, study_cluster, write_rows
 
-pytestmark = pytest.mark.slow
-
 BLOCKS_MAX = 7
 
 
@@ -67,7 +65,6 @@ async def until_sealed(net, hold, query, orgs, count):
     )
 
 
-@pytest.mark.smoke
 async def test_a_regression_takes_at_most_seven_blocks():
     async with study_cluster(4, analyst=False) as net:
         await net.start()

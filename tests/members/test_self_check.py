@@ -56,7 +56,6 @@ async def scrubbed(watch):
     return reported(watch)
 
 
-@pytest.mark.smoke
 async def test_all_views_show_finding_until_it_is_repaired(cluster, watch):
     member = cluster["m1"]
     address = f"127.0.0.1:{free_port()}"

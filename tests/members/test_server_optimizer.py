@@ -11,7 +11,7 @@ import safetensors.numpy
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 JOB = {
     "name": "Adam",
@@ -29,7 +29,6 @@ JOB = {
 }
 
 
-@pytest.mark.smoke
 async def test_a_continued_job_ends_like_one_without_a_break(tmp_path):
     (tmp_path / "job.json").write_text(json.dumps(JOB))
     cluster, said = Cluster(members=2, network="memory", settings={"learning": {"unconfined": True}}), []

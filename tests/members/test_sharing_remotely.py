@@ -24,8 +24,6 @@ from tests.tools.remote_user import token_of, use_laptop
 from tests.tools.sharing import add_rows, held_vault
 from tests.tools.small_client import Laptop, proposed_id
 
-pytestmark = pytest.mark.slow
-
 PRICES = b"Each row costs 3 cents."
 CONTRACT = f"""name = "rows-access"
 data = ["rows"]
@@ -261,7 +259,7 @@ async def test_a_grant_needs_two_people_who_approve_the_same_terms(sites):
                 await first.data.remove(name)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.real_exec
 @pytest.mark.timeout(600)
 async def test_the_small_client_shares_data_and_deploys_a_contract(sites, tmp_path):

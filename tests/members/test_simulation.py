@@ -12,7 +12,7 @@ from tests.tools.scripts import write_data, write_script
 from tests.tools.simulated_jobs import assert_same_model, make_reproducible
 from tests.tools.tree_jobs import COLUMNS, HEADER, LABELS, tree_job, tree_rows
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 TRAINING = {"epochs": 2, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.02}
 PROGRAM = """\
@@ -60,7 +60,7 @@ def network_job(model, label="late", **fields):
 
 
 def long(id_, job, sites=3):
-    return pytest.param(job, sites, id=id_, marks=pytest.mark.long)
+    return pytest.param(job, sites, id=id_, marks=pytest.mark.tier("release"))
 
 
 MLP = {"kind": "mlp", "hidden": [8]}
@@ -81,7 +81,6 @@ MLP = {"kind": "mlp", "hidden": [8]}
         long("adapter", network_job({"kind": "program", "file": "adapter.py"})),
     ],
 )
-@pytest.mark.smoke
 async def test_a_job_on_tables(tmp_path, job, sites):
     (tmp_path / "program.py").write_text(PROGRAM)
     (tmp_path / "adapter.py").write_text(ADAPTER)
@@ -90,7 +89,7 @@ async def test_a_job_on_tables(tmp_path, job, sites):
     await assert_same_model(file, tables(tmp_path, sites))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_built_in_program(tmp_path):
     job = json.loads((SCENARIOS / "digits" / "job.json").read_text())
     job |= {"rounds": 2, "recipe": job["recipe"] | {"held_out": True}}
@@ -99,7 +98,7 @@ async def test_a_built_in_program(tmp_path):
     await assert_same_model(file, sorted((SCENARIOS / "digits").glob("*.parquet"))[:2])
 
 
-@pytest.mark.parametrize("is_live", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize("is_live", [True, pytest.param(False, marks=pytest.mark.tier("release"))])
 async def test_a_script(tmp_path, is_live):
     data = [write_data(tmp_path / f"rows-{seed}.pt", seed, 100 + 200 * seed) for seed in range(2)]
     script, file = write_script(tmp_path / "script"), tmp_path / "job.toml"

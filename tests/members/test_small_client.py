@@ -36,8 +36,7 @@ async def test_an_analyst_drafts_from_the_catalog_and_saves_a_figure(monkeypatch
     assert "内科" in (folder / "fit.svg").read_text("utf-8")
 
 
-@pytest.mark.long
-@pytest.mark.slow
+@pytest.mark.tier("release")
 @pytest.mark.real_exec
 async def test_approver_decides_on_linkages(monkeypatch, tmp_path):
     use_laptop(monkeypatch, tmp_path / "laptop")

@@ -63,7 +63,6 @@ def forge_chunk(member: ClusterMember, height: int) -> None:
     path.write_bytes(FRAME.pack(index, length, zlib.crc32(forged)) + forged)
 
 
-@pytest.mark.smoke
 async def test_a_member_without_a_chain_joins_by_a_snapshot_and_agrees_on(cluster: Cluster) -> None:
     await cluster.until_height(await grow(cluster, 5))
     await cluster.kill("m4")

@@ -29,8 +29,6 @@ from tests.members.test_private_studies import LIMIT, count_draws, spent, start
 from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
-pytestmark = pytest.mark.slow
-
 MOST = Count(cost=LIMIT * 6 // 10)
 
 

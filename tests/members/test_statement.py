@@ -19,8 +19,6 @@ from tests.members.test_web_studies import write_genesis
 from tests.tools.sharing import PURPOSE, add_rows, fetched, say, use_held_keys
 from tests.tools.tree_jobs import HEADER, tree_job, tree_members, tree_rows
 
-pytestmark = pytest.mark.slow
-
 TRAIN = agreements.Operation.TRAIN
 
 

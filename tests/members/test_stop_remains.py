@@ -30,8 +30,6 @@ from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, fetched, grant, held_vault, say
 from tests.tools.study_cluster import study_cluster
 
-pytestmark = pytest.mark.slow
-
 M2 = Name.of(Kind.MEMBER, "m2").id
 
 

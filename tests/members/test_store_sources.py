@@ -12,8 +12,6 @@ from tests.members.test_web import dashboard
 from tests.tools.sharing import client, use_held_keys
 from tests.unit.edge.vault import test_backends, test_ftp
 
-pytestmark = pytest.mark.slow
-
 s3, _close_sessions, ftp = test_backends.s3, test_backends._close_sessions, test_ftp.ftp
 ROWS = b"age,sex\n50,f\n60,m\n"
 WORDS = {"label": "Rows", "purpose": "tests"}

@@ -11,8 +11,6 @@ from tests.tools.approvals import lose_approval
 from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import PLAN, rows_of, study_cluster, write_rows
 
-pytestmark = pytest.mark.slow
-
 
 def with_score_as(*names):
     """The plan, with these columns instead of `score`."""
@@ -24,7 +22,6 @@ async def review(net, data="", **options):
     return await net.calls("m1").review(net.id, StudyOptions(data, **options))
 
 
-@pytest.mark.smoke
 async def test_changes_refer_to_the_last_approved_version():
     moved = {"columns": PLAN["columns"] | {"age": PLAN["columns"]["age"] | {"cuts": (40.0, 50.5, 60.0)}}}
     questions = []

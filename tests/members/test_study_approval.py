@@ -14,8 +14,6 @@ from tests.tools.approvals import approvals_of, pending_at
 from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import ANALYST, WAIT_S, rows_of, study_cluster, write_rows
 
-pytestmark = pytest.mark.slow
-
 SCORED = {"cohorts": {"all": {}, "scored": {"complete": ("score",)}}}
 DROP = {"drop_incomplete": ["score"]}
 VETO = {"trim_cohorts": False}
@@ -77,7 +75,7 @@ async def test_an_amendment_reuses_the_data_and_choices_and_only_queried_cohorts
         assert unrelated["rule"] == "cohort-difference"
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_all_sites_check_their_own_cells_once_the_same_rows_were_pooled_with_other_owners():
     async with study_cluster(4, analyst=False) as net:
 

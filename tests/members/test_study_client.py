@@ -17,8 +17,6 @@ from tests.tools.sharing import client
 from tests.tools.study_cluster import ANALYST, study_cluster
 from tests.tools.trial_rows import trial_rows, write_trial
 
-pytestmark = pytest.mark.slow
-
 WAIT_S = 120
 
 

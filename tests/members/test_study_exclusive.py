@@ -25,8 +25,6 @@ from tests.tools.remote_user import token_of
 from tests.tools.sharing import client
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster, write_rows
 
-pytestmark = pytest.mark.slow
-
 SHARED = {"exclusive": False}
 FIRST, SECOND = ("m1", "m2"), ("m1", "m3")
 EXPOSED = "with and without m2 can reveal single rows"

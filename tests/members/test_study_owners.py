@@ -14,8 +14,6 @@ from tests.tools.approvals import lose_approval
 from tests.tools.sharing import client, use_held_keys
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
-pytestmark = pytest.mark.slow
-
 EXPOSED = "with and without m2 can reveal single rows"
 
 

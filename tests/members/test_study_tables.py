@@ -10,8 +10,6 @@ from node.analytics.spec.regression import Glm, Variable
 from tests.members.test_exact_studies import start_exact
 from tests.tools.study_cluster import rows_of, study_cluster
 
-pytestmark = pytest.mark.slow
-
 KINDS = ("correlation", "glm", "table1")
 CORRELATION = Correlation(variables=("age", "disease"))
 

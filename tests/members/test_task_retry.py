@@ -9,8 +9,6 @@ from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS
 from tests.tools.sharing import PURPOSE, add_rows, client, grant
 
-pytestmark = pytest.mark.slow
-
 WAIT_S = 120
 PROGRAM = """
 def run(item, data, config):

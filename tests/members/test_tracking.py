@@ -2,14 +2,10 @@
 
 import threading
 
-import pytest
-
 from node.app.daemon.tracking import tracker
 from node.app.folder.program_files import job_outputs
 from node.testing.cluster import Cluster
 from tests.tools.tracking import ROUNDS, FakeMlflow, expected_series, read_events, rounded, train
-
-pytestmark = pytest.mark.slow
 
 
 def has_marker(member, pattern):
@@ -44,7 +40,6 @@ async def test_metrics_arrive_once_although_mlflow_hangs_for_the_whole_job():
         assert {"key": "lepton.model", "value": details["model"]} in run["tags"]
 
 
-@pytest.mark.smoke
 async def test_member_that_stops_right_after_a_job_writes_its_last_metrics(monkeypatch):
     monkeypatch.setattr(tracker, "INTERVAL_S", 3_600)
     async with Cluster(1, network="memory") as cluster:

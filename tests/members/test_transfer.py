@@ -131,7 +131,6 @@ async def test_who_fetches_before_the_owner_has_decided_hears_that_its_request_w
             await cluster["m2"].up.backend.fetch_data(DATA, b"", 0)
 
 
-@pytest.mark.smoke
 async def test_broken_resumed_after_a_restart_of_both_and_stopped_when_it_is_revoked(tmp_path: Path) -> None:
     wires = Wires()
     async with Cluster(3, network="memory", refuses=wires.refuses) as cluster:

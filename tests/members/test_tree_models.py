@@ -9,10 +9,7 @@ from node.api import InvalidArgument
 from node.cli.main import lepton
 from tests.tools.tree_jobs import tree_job, tree_members
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.mark.smoke
 async def test_a_tree_job_has_one_model_that_every_command_accepts(tmp_path):
     async with tree_members(tmp_path, members=2) as network:
         models, rows = network.clients["m1"].models, network.files["m1"]

@@ -23,7 +23,6 @@ from tests.members.test_web_studies import write_genesis
 from tests.tools.tracking import FakeMlflow, read_events, rounded
 from tests.tools.tree_jobs import HEADER, tree_job, tree_rows
 
-pytestmark = pytest.mark.slow
 COLUMN = "<b>[red]x"
 
 

@@ -16,8 +16,6 @@ from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows
 from tests.tools.tree_jobs import trained_locally, tree_job, tree_members, tree_recipe
 
-pytestmark = pytest.mark.slow
-
 MASKED = exact_options(3).aggregation
 RECIPE = tree_recipe(n_estimators=4)
 MODIFIED = [
@@ -86,7 +84,7 @@ async def test_members_share_the_categories_and_keep_the_constraints(tmp_path):
     assert "Your row count omits the rows with weight 0" in shown
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_job_and_its_continuation_run_in_one_process_despite_several_workers(tmp_path):
     async with tree_members(tmp_path, 2, settings={"learning": {"workers": 2}}) as network:
         first = await network.run(tree_job(rounds=3, held_out=False))

@@ -37,8 +37,6 @@ from tests.tools.sharing import add_rows, client, say
 from tests.tools.study_cluster import DAY_MS, rows_of, study_cluster, write_rows
 from tests.tools.tree_jobs import tree_members
 
-pytestmark = pytest.mark.slow
-
 TWO = {"approvals": {"people": 2}}
 ANA, BEN, EVE = Actor("ana", "dashboard"), Actor("ben", "api"), Actor("eve", "api")
 OWNER_LINK = Actor("owner", "dashboard", is_admin=True)
@@ -61,7 +59,6 @@ async def proposed_study(**terms):
         yield net, m1, (await net.propose(**terms)).hex()
 
 
-@pytest.mark.smoke
 async def test_a_study_needs_two_people_and_the_first_approval_survives_a_restart():
     async with study_cluster(1, settings=TWO) as net:
         study, member = (await net.propose()).hex(), net.cluster["m1"]

@@ -26,7 +26,6 @@ def folder(tmp_path):
     return Folder(tmp_path)
 
 
-@pytest.mark.smoke
 def test_a_user_is_managed_without_the_daemon(folder):
     users = Users(folder)
     token = run(folder, "user", "add", "ann", "--role", "auditor,analyst", "--token", "--days", "2")["token"]

@@ -20,8 +20,6 @@ from tests.tools.approvals import change_hints
 from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
-pytestmark = pytest.mark.slow
-
 RECIPE = {
     "label": "ill",
     "columns": [{"kind": "numeric", "name": "age"}],
@@ -75,7 +73,6 @@ def pooled_held_out(net, job, coded=None):
     return np.hstack(pairs)
 
 
-@pytest.mark.smoke
 async def test_validation_equals_scikit_learn_on_the_pooled_held_out_rows():
     async with study_cluster() as net:
         job = await train(net)
@@ -98,7 +95,7 @@ async def test_validation_equals_scikit_learn_on_the_pooled_held_out_rows():
         assert "the members that trained it: m1, m2, m3" in subset["reason"]
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_members_own_codes_apply_to_validation_and_to_its_predictions():
     async with study_cluster() as net:
         job = await train(net, coded="m2")
@@ -152,7 +149,7 @@ async def test_a_site_does_not_score_a_code_that_an_older_release_approved():
         assert "999 in column age" in "".join(net.read("m2", "study", study=study.hex())["notes"])
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_trees_are_validated_like_other_models():
     recipe = {name: value for name, value in RECIPE.items() if name != "training"}
     recipe["model"] = {"kind": "trees", "n_estimators": 2, "max_depth": 2, "max_bin": 8}

@@ -26,8 +26,6 @@ from node.testing.cluster import Cluster, ClusterMember
 from tests.members.test_figures import RECIPE, shown, write_rows
 from tests.tools.approvals import pending_at
 
-pytestmark = pytest.mark.slow
-
 
 @asynccontextmanager
 async def operated(count):

@@ -101,7 +101,6 @@ async def dashboard(cluster, oidc=None, org="m1", **web):
         await operator.close()
 
 
-@pytest.mark.smoke
 async def test_only_links_that_lepton_web_prints_open_the_dashboard():
     async with served() as (_, login, browser):
         stranger = Browser(login)

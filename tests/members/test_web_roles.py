@@ -221,7 +221,6 @@ async def test_losing_a_role_ends_open_streams_and_applies_to_the_session(monkey
         assert [(await bob.open(*request))[0] for request in (["/"], ["/do/jobs.withdraw", {"job": job}])] == [200, 403]
 
 
-@pytest.mark.slow
 async def test_only_an_assigned_analyst_gets_a_jobs_model_and_exact_metrics(tmp_path):
     job_file = {"name": "a", "purpose": "tests", "rounds": 2, "recipe": {**RECIPE, "label": "disease"}}
     (tmp_path / "job.json").write_text(json.dumps(job_file))

@@ -88,7 +88,6 @@ async def user_command(member, *arguments):
     return done.exception or json.loads(done.stdout)
 
 
-@pytest.mark.smoke
 async def test_a_person_gets_the_roles_of_their_groups_and_lands_on_the_page_that_they_asked_for(provider):
     async with with_sso(provider.issuer) as (member, login, _):
         browser, page = Browser(login), "/history/audit?org=m1&data=a%2Fb"

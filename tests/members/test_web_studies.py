@@ -5,7 +5,6 @@ import html
 import json
 import re
 
-import pytest
 from typer.testing import CliRunner
 
 from node.analytics.spec.descriptive import Histogram
@@ -37,7 +36,6 @@ async def confirmed(browser, action, fields):
     return html.unescape(prompt)
 
 
-@pytest.mark.smoke
 async def test_a_study_is_approved_queried_downloaded_and_verified(tmp_path):
     async with study_cluster(1) as net, dashboard(net.cluster) as (m1, login, owner):
         write_genesis(net.cluster)

@@ -262,7 +262,7 @@ QUICK = {study: (0, 1), trees: (0, 1), granted_task: (0,), agreed_task: (1,), do
 @pytest.mark.parametrize(
     ("start", "seed"),
     [
-        pytest.param(start, seed, marks=() if seed in QUICK.get(start, ()) else pytest.mark.long)
+        pytest.param(start, seed, marks=() if seed in QUICK.get(start, ()) else pytest.mark.tier("release"))
         for start in (*QUICK, fedavg, secure_fedavg, forbidden_program)
         for seed in range(4)
     ],

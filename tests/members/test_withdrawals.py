@@ -41,7 +41,6 @@ def state(cluster, contract):
     return view(cluster[M1].up.store.state, contract)
 
 
-@pytest.mark.smoke
 async def test_a_withdrawal_also_ends_an_amendment_that_this_member_has_approved():
     async with study_cluster(2, analyst=False) as bench:
         study = await bench.start()

@@ -13,8 +13,6 @@ from tests.tools.study_cluster import PLAN, rows_of, study_cluster
 from tests.tools.tree_jobs import tree_members
 from tests.tools.workbooks import write_sheet
 
-pytestmark = pytest.mark.slow
-
 AS_BEFORE = ("layout=0.5",)
 """The hint that the import gives an approval of 0.5.0."""
 WARNINGS = {"misread-as-approved", "hidden-rows-read"}

@@ -23,14 +23,13 @@ def test_the_list_is_long_and_names_each_bug_once():
     assert len({bug.name for bug in BUGS}) == len({(bug.path, bug.text) for bug in BUGS}) == len(BUGS)
 
 
-@pytest.mark.slow
 def test_the_drills_catch_consensus_that_continues_below_a_fetched_block():
     (bug,) = (bug for bug in BUGS if bug.name == "agreement goes on below a fetched block")
 
     assert "still runs a round at height" in hunt(bug, seeds=0).reason
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.timeout(900)
 def test_the_simulator_catches_the_seeded_bugs():
     results = hunt_all(SEEDS, JOBS, bugs=SAMPLE)

@@ -6,7 +6,7 @@ from tests.tools.chained_jobs.bugs import BUGS
 from tests.tools.chained_jobs.run import run
 from tests.tools.chained_jobs.scenario import SEALED_STEPS, Cheat, Fault, Scenario, draw
 from tests.tools.training_search.oracles import Violation
-from tests.tools.variants import long, sample
+from tests.tools.variants import in_release, sample
 
 ERASED_VETO = Scenario("vetoed", 2, cheat=Cheat("cancels", "m2", 0, ("m1",)))
 LOST_LOG = Scenario("private", 2, (Fault("lose-log", "m1", "Total"),))
@@ -42,17 +42,19 @@ def test_jobs_survive_random_faults(seed, tmp_path):
     [
         pytest.param(ERASED_VETO, "query cancels, left: computation-failed", id="erased veto"),
         pytest.param(LOST_VETO, "guarded left: effective-rows", id="late veto"),
-        long(LOST_LOG, "private left: computation-failed", id="lost log"),
-        long(REPEATED_NOISE, "private done", id="repeated noise"),
-        long(RELAYED, "done through a relay", id="relay"),
-        long(Scenario("trees", 2, cheat=Cheat("doubles", "m2", 6, ("m1",))), "trees doubles, done", id="steered trees"),
+        in_release(LOST_LOG, "private left: computation-failed", id="lost log"),
+        in_release(REPEATED_NOISE, "private done", id="repeated noise"),
+        in_release(RELAYED, "done through a relay", id="relay"),
+        in_release(
+            Scenario("trees", 2, cheat=Cheat("doubles", "m2", 6, ("m1",))), "trees doubles, done", id="steered trees"
+        ),
     ],
 )
 def test_a_scenario_has_its_outcome(scenario, situation, tmp_path):
     assert run(scenario, tmp_path)[situation] == 1
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_query_survives_a_crash_before_every_step(tmp_path):
     faults = tuple(Fault("crash", "m1", step) for step in SEALED_STEPS)
 

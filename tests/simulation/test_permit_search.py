@@ -13,7 +13,7 @@ from tests.tools.permit_search.run import run
 from tests.tools.permit_search.sharing import Sharing
 from tests.tools.variants import sample
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="the virtual clock reads /proc")]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the virtual clock reads /proc")
 
 STEPS = 25
 SEEDS_PER_BUG_MAX = 20
@@ -36,7 +36,7 @@ def test_queries_stay_within_their_studies_and_budgets(theme, seed, tmp_path):
     assert {"query input", "private input", "query result"} <= reached.keys()
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("seed", range(1, 6))
 def test_jobs_send_one_update_for_each_approved_round(seed, tmp_path):
     reached = run(Jobs, seed, tmp_path, steps=15)
@@ -44,7 +44,7 @@ def test_jobs_send_one_update_for_each_approved_round(seed, tmp_path):
     assert {"job update", "private input", "model"} <= reached.keys()
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("seed", range(1, 13))
 def test_excluded_and_deleted_rows_leave_in_no_data_set(seed, tmp_path):
     reached = run(Lineage, seed, tmp_path, STEPS)

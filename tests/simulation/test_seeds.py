@@ -7,7 +7,7 @@ from tests.tools.simulation.campaign import Campaign, run_campaign
 from tests.tools.simulation.labels import ROW_CRASH, name_pair
 from tests.tools.simulation.rows import run_rows
 from tests.tools.simulation.twins import run_twins
-from tests.tools.variants import long, sample
+from tests.tools.variants import in_release, sample
 
 KEPT = [
     # A member that was a round ahead of the others stayed so for ever, once time-outs were at the cap.
@@ -47,7 +47,7 @@ def test_four_members_agree_with_one_byzantine_member(first):
 
 
 @pytest.mark.parametrize("members", sample([1, 2, 3, 5, 6, 7, 10], 1, 2, 3, 5, 7))
-@pytest.mark.parametrize(("first", "seeds"), [(2_000, 1), long(2_001, 4)])
+@pytest.mark.parametrize(("first", "seeds"), [(2_000, 1), in_release(2_001, 4)])
 def test_any_number_of_members_agrees_under_faults(members, first, seeds):
     report = run_campaign(Campaign(first, seeds, (members, members)), jobs=1)
 
@@ -55,7 +55,7 @@ def test_any_number_of_members_agrees_under_faults(members, first, seeds):
 
 
 @pytest.mark.parametrize("members", [4, 5, 6, 7])
-@pytest.mark.parametrize(("first", "seeds"), [(3_000, 2), long(3_002, 23)])
+@pytest.mark.parametrize(("first", "seeds"), [(3_000, 2), in_release(3_002, 23)])
 def test_twins_cause_no_fork(members, first, seeds):
     report = run_campaign(Campaign(first, seeds, (members, members), twins=True), jobs=1)
 

@@ -13,7 +13,7 @@ from tests.tools.mutation import Mutant
 from tests.tools.sharing_model.run import Discrepancy, run
 from tests.tools.variants import sample
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="the virtual clock reads /proc")]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the virtual clock reads /proc")
 
 STEPS = 60
 SEEDS_PER_BUG_MAX = 20
@@ -36,7 +36,7 @@ def test_members_agree_with_the_reference(tmp_path):
     assert {("fetch after the end", False), ("agreements.withdraw", True), ("access.revoke", True)} <= reached.keys()
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("seed", range(13, 23))
 @pytest.mark.parametrize("protocol", [5, 6])
 def test_members_agree_with_the_reference_for_more_seeds(protocol, seed, tmp_path):

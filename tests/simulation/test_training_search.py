@@ -51,7 +51,7 @@ def query(count, *faults, veto=None):
     return Scenario(0, "exact", count, count, exact_options(count).aggregation, faults, (), 0.05, veto)
 
 
-@pytest.mark.parametrize("count", [1, 2, pytest.param(4, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [1, 2, pytest.param(4, marks=pytest.mark.tier("release"))])
 def test_a_query_survives_a_restart_in_every_phase(count, tmp_path):
     faults = (Fault(stage, 0, "kill", (f"m{at % count}",), 1.5) for at, stage in enumerate(STAGES))
     assert run(query(count, *faults), tmp_path)[f"query done with {count} participants"] == 1

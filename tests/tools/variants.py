@@ -1,4 +1,4 @@
-"""Splits the variants of a parametrized test between the default run and `scripts/test --long`."""
+"""Moves single variants of a parametrized test to the release tier."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -6,14 +6,14 @@ from typing import Any
 import pytest
 
 
-def long(*values: Any, id: str | None = None) -> Any:
-    """One variant that only `--long` runs."""
-    return pytest.param(*values, marks=pytest.mark.long, id=id)
+def in_release(*values: Any, id: str | None = None) -> Any:
+    """One variant that only the release tier runs."""
+    return pytest.param(*values, marks=pytest.mark.tier("release"), id=id)
 
 
-def sample(variants: Iterable[Any], *default: Any) -> list[Any]:
-    """All variants of one parameter. The default run has those in `default`, and `--long` the others."""
+def sample(variants: Iterable[Any], *kept: Any) -> list[Any]:
+    """All variants of one parameter. Those in `kept` stay in the test's tier, and the others are in the release tier."""
     variants = list(variants)
-    assert default
-    assert all(variant in variants for variant in default)
-    return [variant if variant in default else long(variant) for variant in variants]
+    assert kept
+    assert all(variant in variants for variant in kept)
+    return [variant if variant in kept else in_release(variant) for variant in variants]

@@ -13,7 +13,7 @@ from tests.members.test_programs import terms
 from tests.tools.dask_cluster import dask_cluster
 from tests.tools.environments import create_environment
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.tier("release")
 
 SOURCE = "import ownlib\n\ndef build_model(config):\n    raise ValueError(f'ownlib {ownlib.VERSION}')\n"
 

@@ -10,8 +10,6 @@ from torch.func import functional_call, grad
 
 import lepton
 
-pytestmark = pytest.mark.slow
-
 EXAMPLES = Path(__file__).parents[3] / "docs" / "examples"
 ROUNDS, RATE, STEPS = 4, 0.5, 3
 SETTINGS = {"aggregation.weighting": "equal"}

@@ -10,7 +10,7 @@ from node.base.types import Digest, OrgId
 from node.learning.worker.device_check import DeviceCheck
 from node.learning.worker.learner import ProcessLearner
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(torch.cuda.is_available(), reason="needs a machine without CUDA")]
+pytestmark = [pytest.mark.skipif(torch.cuda.is_available(), reason="needs a machine without CUDA")]
 
 RECIPE = {
     "label": "ill",
@@ -37,7 +37,7 @@ async def test_the_check_reports_a_missing_device():
     assert 'sets device = "cuda", but PyTorch' in report.error
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_two_ranks_match_the_cpu():
     report = await DeviceCheck("auto", None).run(trains=True)
 

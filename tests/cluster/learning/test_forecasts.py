@@ -233,7 +233,7 @@ def test_extract_shorter_than_a_drift_gets_a_note(train, first, last, is_noted):
     [
         ("model", "evaluate", *MODEL),
         ("job", "check", "job.json", "--data", "log.csv"),
-        pytest.param(("simulate", "job.json", "--data", "log.csv", "--split-by", "sensor"), marks=pytest.mark.slow),
+        pytest.param(("simulate", "job.json", "--data", "log.csv", "--split-by", "sensor")),
     ],
 )
 def test_commands_say_when_the_model_loses(log, train, tmp_path, command):
@@ -247,7 +247,6 @@ def test_commands_say_when_the_model_loses(log, train, tmp_path, command):
     assert output.count("--model linear") == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("model", ["linear", "trees"])
 def test_draft_follows_a_drifting_series(model):
     values = np.arange(400) / 10 + np.random.default_rng(0).normal(size=400)
@@ -260,7 +259,6 @@ def test_draft_follows_a_drifting_series(model):
     assert "does not beat" not in output
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("model", ["linear", "trees"])
 def test_draft_keeps_its_level_after_a_gap(model):
     rows = [{"time": step, "y": 2000 - step + step % 3} for step in range(700)]
@@ -355,7 +353,6 @@ def test_bad_options_are_explained(log, train):
     assert "has no y to forecast from" in refusal("model", "predict", *MODEL, "--future")
 
 
-@pytest.mark.slow
 def test_scenario_scores_its_test_period_with_history(tmp_path):
     scenario = read_scenario("traffic")
     (share,) = partition_rows(scenario, member_names(scenario, 1), tmp_path, 0)

@@ -28,8 +28,6 @@ from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import ExportReply, ExportRequest
 from node.learning.worker.remote import HostSettings, RemoteWorker
 
-pytestmark = pytest.mark.slow
-
 JOB, ORG = Digest(bytes(32)), OrgId("a")
 TABLE = {
     "label": "ill",

@@ -16,8 +16,6 @@ from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE
 from tests.tools.examples import EXAMPLES, copy_example, write_comments
 
-pytestmark = pytest.mark.slow
-
 
 def test_the_example_learns_every_label_from_the_split_data(tmp_path, monkeypatch):
     folder = copy_example("multi-label", tmp_path)

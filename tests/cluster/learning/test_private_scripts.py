@@ -21,8 +21,6 @@ from node.learning.worker.one_shot import try_program
 from node.ledger.protocol import LATEST
 from tests.tools.scripts import write_data
 
-pytestmark = pytest.mark.slow
-
 SHARED = """\
 import torch
 from torch import nn
@@ -159,7 +157,7 @@ def test_no_member_accepts_a_private_recipe_with_sums(folder):
         JobSpec.parse(canonical_json(recipe))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("old", "new", "error"),
     [

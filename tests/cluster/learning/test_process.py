@@ -23,8 +23,6 @@ from node.learning.worker.learner import PROCESSES_MAX, ProcessLearner
 from node.learning.worker.output_checks import prepared_model
 from tests.tools.forking.client import children
 
-pytestmark = pytest.mark.slow
-
 JOB = Digest(bytes(32))
 A, B = OrgId("a"), OrgId("b")
 

@@ -13,8 +13,6 @@ from node.learning.spec.modelfile import start_of
 from node.learning.worker.learner import ProcessLearner
 from tests.tools.coded_rows import LOGISTIC, coded_rows
 
-pytestmark = pytest.mark.slow
-
 JOB, ORG = Digest(bytes(32)), OrgId("a")
 TRAINING = {"epochs": 2, "batch_rows": 13, "optimiser": "sgd", "learning_rate": 0.1, "momentum": 0.5}
 TABLE = {
@@ -185,7 +183,7 @@ def data(tmp_path):
     return tmp_path / "rows.csv"
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_all_ranks_read_the_table_with_the_approved_hints(pair, tmp_path):
     async def read_as_of(_job):
         return ["missing=weight=999"]
@@ -246,12 +244,14 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     assert "Training on 2 workers failed, so one process trains the rest of the job: a rank exited" in pair.log
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("signal", "grace_s", "timeout_s", "expected"),
     [
         ("SIGKILL", 0, 100, "status -9\n.* one process trains the rest of the job"),
-        pytest.param("SIGSTOP", 100, 0.5, "one process trains this round: .*Timed out", marks=pytest.mark.long),
+        pytest.param(
+            "SIGSTOP", 100, 0.5, "one process trains this round: .*Timed out", marks=pytest.mark.tier("release")
+        ),
     ],
     ids=["lost", "hung"],
 )

@@ -24,7 +24,7 @@ from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import combine
 from node.learning.training.initialization import initial_parameters
 from node.learning.training.model import predictions, train
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
 SCENARIOS = Path(__file__).parents[3] / "scripts" / "scenarios"
 NAMES = ["credit", "drives", "flights", "heart"]
@@ -147,9 +147,8 @@ def careful_area(recipe_json: bytes, parts: Parts) -> float:
     return area
 
 
-@pytest.mark.long
-@pytest.mark.slow
-@pytest.mark.parametrize("seeds", [1, long(4)])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("seeds", [1, in_release(4)])
 def test_the_hospitals_gain_by_training_together(tmp_path, seeds):
     job = job_of("heart")
     recipe_json = canonical_json(job["recipe"])

@@ -10,8 +10,6 @@ import torch
 import lepton
 from node.learning.script import sums
 
-pytestmark = pytest.mark.slow
-
 FLAWED = """\
 import copy, pathlib
 import torch
@@ -146,7 +144,7 @@ def test_a_simulation_names_each_flaw_and_its_checks_leave_no_trace(tmp_path):
     assert [note for note in evaluation["notes"] if "the model file lacks `average`, `steps`" in note]
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_job_check_names_each_flaw(tmp_path):
     write(tmp_path, FLAWED)
     run(tmp_path, "job", "new", "--script=train.py", "--data=./0")
@@ -156,7 +154,7 @@ def test_job_check_names_each_flaw(tmp_path):
     assert_names_each_flaw(json.loads(result.stdout)["notes"])
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_excluded_layers_and_a_random_score_are_no_flaw(tmp_path):
     result = run(tmp_path, "simulate", "train.py", *write(tmp_path, RANDOM), "--json")
 

@@ -12,7 +12,7 @@ from node.learning.script.environment import ScriptError
 from node.learning.script.layout import Layout
 from node.learning.script.ranks import ScriptRanks
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 SCRIPT = """
 import os, sys, lepton, torch

@@ -15,7 +15,7 @@ from node.learning.script.shards import SHARD_BYTES
 from node.learning.spec.job import JobSpec
 from node.learning.worker.learner import ProcessLearner
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 JOB = bytes(32)
 SCRIPT = f"""
@@ -33,7 +33,7 @@ for _ in lepton.rounds(model, examples=50, validation_examples=50, evaluate=lamb
 """
 
 
-@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
+@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.tier("release"))])
 async def test_a_sharded_model_is_evaluated_trained_and_returned(tmp_path, workers):
     (script := tmp_path / "train.py").write_text(SCRIPT)
     (data := tmp_path / "rows.txt").write_text("1")

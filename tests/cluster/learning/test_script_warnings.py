@@ -3,10 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
-pytestmark = pytest.mark.slow
-
 SCRIPT = """\
 import os, pathlib, tempfile
 import torch

@@ -19,8 +19,6 @@ from node.learning.spec.modelfile import open_model
 from tests.members.test_simulation import MLP, network_job
 from tests.tools.tree_jobs import HEADER, tree_job, tree_rows
 
-pytestmark = pytest.mark.slow
-
 SCRIPT = """\
 import os
 import subprocess
@@ -88,7 +86,7 @@ def plain_fedavg(weights, rounds):
     return mean, [nn.functional.mse_loss(models[0](x), y).item() for x, y in data]
 
 
-@pytest.mark.parametrize("forks", ["1", pytest.param("0", marks=pytest.mark.long)])
+@pytest.mark.parametrize("forks", ["1", pytest.param("0", marks=pytest.mark.tier("release"))])
 def test_a_script_matches_a_plain_fedavg_loop(write_script, tmp_path, capsys, monkeypatch, forks):
     monkeypatch.setenv("LEPTON_SIMULATION_FORK", forks)
     write_script('print("epoch", epoch); os.system("echo from a shell"); torch.ones(999, 999) @ torch.ones(999, 999)')
@@ -141,7 +139,7 @@ def test_an_error_after_the_last_round_keeps_the_result_and_the_warnings(write_s
     assert "warning: in the argument `--region north`" in ended.stderr
 
 
-@pytest.mark.parametrize("ending", [signal.SIGINT, pytest.param(signal.SIGKILL, marks=pytest.mark.long)])
+@pytest.mark.parametrize("ending", [signal.SIGINT, pytest.param(signal.SIGKILL, marks=pytest.mark.tier("release"))])
 def test_an_interrupt_leaves_no_process_and_no_file(write_script, tmp_path, ending):
     write_script('subprocess.Popen(["sleep", "600"]); print("asleep"); time.sleep(600)')
     (scratch := tmp_path / "scratch").mkdir()
@@ -186,7 +184,7 @@ def test_a_table_is_split_by_a_column_and_compared_with_baselines(table, tmp_pat
     assert json.loads(json.dumps(result.to_json()))["best"]["round"] == 6
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_baselines_never_train_on_validation_rows(table):
     noise = np.random.default_rng(0).normal(size=(400, 40))
     lines = [",".join([*map(str, row[1:]), str(int(row[0] > 0))]) for row in noise]
@@ -200,7 +198,7 @@ def test_baselines_never_train_on_validation_rows(table):
     assert max(one.score for one in (result.baselines.centralized, *result.baselines.local.values())) < 0.7
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_masks_change_only_the_rounding_and_noise_changes_every_run(table):
     job = network_job(MLP)
     job["recipe"]["columns"] = [{"kind": "numeric", "name": "x", "range": [-4, 4]}]
@@ -222,7 +220,7 @@ def test_masks_change_only_the_rounding_and_noise_changes_every_run(table):
         ({"sites": 2, "split_by": "city"}, "either --split-by or --sites"),
         ({"sites": 2, "settings": {"weighting": "rows"}}, r"no setting `weighting`; it belongs in \[aggregation\]"),
         *(
-            pytest.param(*case, marks=pytest.mark.long)
+            pytest.param(*case, marks=pytest.mark.tier("release"))
             for case in [
                 ({"split_by": "town"}, "has no column town; it has: x, z, city"),
                 ({"split_by": "x"}, "at most 64 sites"),
@@ -261,7 +259,7 @@ def test_quiet_keeps_the_warnings(doubtful_script):
     assert not any(text in note for note in result.notes for text in ("s3cret", "has no label", "minimum row counts"))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_the_quiet_command_prints_each_warning_once(doubtful_script):
     ended = subprocess.run(command("--quiet", "--json"), capture_output=True, text=True, check=True)
 
@@ -269,7 +267,7 @@ def test_the_quiet_command_prints_each_warning_once(doubtful_script):
     assert [ended.stderr.count(text) for text in ("warning: ", "NOISE_SCALE", "without opening")] == [2, 1, 1]
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_local_only_baseline_has_no_server_optimizer(table):
     file = job_file(table, network_job(MLP, rounds=2))
 
@@ -282,7 +280,7 @@ def test_a_local_only_baseline_has_no_server_optimizer(table):
     assert plain.baselines.local == yogi.baselines.local
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_partial_means_counts_and_exports_are_explained(table, tmp_path, capsys):
     for name, positives in {"rare.csv": 4, "none.csv": 0}.items():
         lines = [f"{at / 200},{at / 100},oslo,{int(at < positives)}\n" for at in range(200)]

@@ -13,8 +13,6 @@ from tests.cluster.learning.test_simulate import job_file
 from tests.tools.evaluated_script import SCRIPT, expected_scores, trained_script, write_examples
 from tests.tools.tree_jobs import HEADER, tree_job, tree_rows
 
-pytestmark = pytest.mark.slow
-
 
 def test_a_scripts_model_file_works_by_itself(tmp_path):
     model = trained_script(tmp_path)

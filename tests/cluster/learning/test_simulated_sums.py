@@ -14,7 +14,7 @@ from node.app.authoring.files.script_features import require_protocol
 from node.learning.spec.job import JobSpec
 from tests.tools.script_sums import SCRIPT, expected, write_site
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 SMALL = """\
 import math
@@ -79,7 +79,7 @@ def test_a_draft_declares_the_sums_and_sends_no_buffer_that_depends_on_them(site
     [
         ("model = torch.nn.Linear(int(n), 1)", "The shape of `weight` depends on lepton.sum"),
         ("model.bias.data.fill_(total / n)", "The parameter `bias` depends on lepton.sum"),
-        pytest.param("assert n == 4", "fails with them", marks=pytest.mark.long),
+        pytest.param("assert n == 4", "fails with them", marks=pytest.mark.tier("release")),
     ],
 )
 def test_a_draft_refuses_what_must_not_depend_on_a_sum(sites, tmp_path, line, message):

@@ -15,7 +15,7 @@ from node.learning.trees.boosting import Boosting
 from node.learning.worker.learner import ProcessLearner
 from tests.tools.tree_jobs import HEADER, tree_recipe, tree_rows
 
-pytestmark = [pytest.mark.slow, pytest.mark.real_exec]
+pytestmark = pytest.mark.real_exec
 
 JOB = Digest(bytes(32))
 ORG = OrgId("a")

@@ -22,7 +22,7 @@ from node.learning.flower.app import FlowerError, imported
 from node.learning.flower.arrays import ArrayModule
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.batchnorm import measured_progress
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 from tests.unit.learning.worker.test_seeds import first_rounds
 
 # Flower uses deprecated functions of its dependencies.
@@ -73,17 +73,19 @@ def check(file, data, rounds=2):
     ("main", "reason"),
     [
         ("Krum().start(grid, arrays)", "Krum is not supported"),
-        long("FedAdam(tau=0).start(grid, arrays)", "cannot use the settings of FedAdam: tau"),
-        long("class Own(Krum):\n  pass\nOwn().start(grid, arrays)", "Own, which extends Krum, is not supported"),
-        long("class Own(FedAvg):\n  def start(self, grid): pass\nOwn().start(grid)", "must take `initial_arrays`"),
-        long(
+        in_release("FedAdam(tau=0).start(grid, arrays)", "cannot use the settings of FedAdam: tau"),
+        in_release("class Own(Krum):\n  pass\nOwn().start(grid, arrays)", "Own, which extends Krum, is not supported"),
+        in_release(
+            "class Own(FedAvg):\n  def start(self, grid): pass\nOwn().start(grid)", "must take `initial_arrays`"
+        ),
+        in_release(
             "from node.learning.flower import server\nserver.PARAMETERS_MAX = 8\nFedAvg().start(grid, arrays)",
             "9 values to average, but the limit is 8",
         ),
         ("grid.get_node_ids()", "uses grid.get_node_ids"),
-        long("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),
+        in_release("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),
         ("FedAvg().start(grid, arrays)\nFedMedian().start(grid, arrays)", "more than once"),
-        long("raise KeyError('missing-setting')", r"KeyError: 'missing-setting' \(demo/server.py, line \d+\)$"),
+        in_release("raise KeyError('missing-setting')", r"KeyError: 'missing-setting' \(demo/server.py, line \d+\)$"),
     ],
 )
 def test_a_server_that_cannot_be_reproduced_is_rejected(draft, tmp_path, main, reason):
@@ -127,7 +129,7 @@ def test_an_app_need_not_evaluate(draft, data):
     assert (trial.rows, trial.held_out.rows, trial.held_out.metrics) == (400, 0, {})
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_the_job_can_turn_evaluation_off(draft, data):
     file = draft(app="numpy-client")
     file.write_text(file.read_text().replace("held_out = true", "held_out = false"))
@@ -148,7 +150,7 @@ def test_a_client_supplies_missing_initial_parameters(draft, data):
     assert settings["train_config"] == [{"lr": 0.5}, {"lr": 0.25}, {"lr": 0.5 / 3}]
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_download_gets_advice(draft, data):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -163,8 +165,8 @@ def test_a_download_gets_advice(draft, data):
     ("path", "reason"),
     [
         ('context.node_config["dataset"]', r"KeyError: 'dataset' \(demo/client.py, line \d+\).* has only .*data-path"),
-        long('open("data/rows.npz")', r'FileNotFoundError.* read it from context.node_config\["data-path"\]'),
-        long("1 / 0", r"ZeroDivisionError: division by zero \(demo/client.py, line \d+\)$"),
+        in_release('open("data/rows.npz")', r'FileNotFoundError.* read it from context.node_config\["data-path"\]'),
+        in_release("1 / 0", r"ZeroDivisionError: division by zero \(demo/client.py, line \d+\)$"),
     ],
 )
 def test_a_clients_exception_is_described_in_flowers_terms(draft, data, path, reason):
@@ -176,7 +178,7 @@ def test_a_clients_exception_is_described_in_flowers_terms(draft, data, path, re
     assert traceback.extract_tb(raised.value.__cause__.__traceback__)[0].filename.endswith("demo/client.py")
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_clients_secure_aggregation_mod_is_named(draft, data):
     mods = "ClientApp(mods=[__import__('flwr.client.mod').client.mod.secaggplus_mod])"
 
@@ -191,7 +193,7 @@ def test_a_wrong_component_name_points_to_pyproject(tmp_path):
         pass
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_client_without_parameters_is_told_what_to_add(draft, data):
     with pytest.raises(FlowerError, match="or the client get_parameters"):
         draft(app="numpy-client", edits=[("server.py", "initial_parameters=", "# ")], data=data)
@@ -224,7 +226,7 @@ def test_only_a_new_draft_is_a_deployment_to_an_app_from_flower_hub(draft, data)
         check(file, data)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_an_app_that_ignores_its_data_gets_a_warning(draft, data, tmp_path):
     file = draft(edits=[("client.py", 'context.node_config["data-path"]', repr(str(data)))])
 
@@ -232,7 +234,7 @@ def test_an_app_that_ignores_its_data_gets_a_warning(draft, data, tmp_path):
     assert not [note for note in check(file, data).notes if "without opening" in note]
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_count_of_batches_is_explained(draft, data):
     file = draft(edits=[("client.py", '"num-examples": ', '"num-examples": 3, "rows": ')])
 
@@ -240,7 +242,7 @@ def test_a_count_of_batches_is_explained(draft, data):
         check(file, data)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_legacy_message_has_the_round_as_its_group(draft, data, capsys):
     mod = "lambda message, context, call: print('group', message.metadata.group_id) or call(message, context)"
 
@@ -295,7 +297,7 @@ def test_a_changed_integer_array_is_rejected():
         model.assign({"weight": np.ones(2), "counts": np.ones(2, np.int64)})
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_large_model_is_drafted_with_16_bits_and_the_default_max_update(draft):
     file = draft("FedAvg().start(grid, ArrayRecord([np.zeros(2_500_001, np.float32)]))", chooses_bits=True)
 

@@ -18,7 +18,7 @@ from node.app.authoring.drafts.flower import draft_flower
 from node.testing.processes import ProcessCluster
 from tests.external.flower.deployment import run_on_flower
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(900)]
 
 APPS = Path(__file__).parent / "apps"
 ORGS = ("a", "b", "c", "d")

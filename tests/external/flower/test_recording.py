@@ -9,7 +9,11 @@ with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
     from tests.members.recordings.scenarios import MEMBERS, record_basics, record_uses
     from tests.members.recordings.transcript import transcript
 
-pytestmark = [pytest.mark.long, pytest.mark.cpu_only, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
+pytestmark = [
+    pytest.mark.tier("release"),
+    pytest.mark.cpu_only,
+    pytest.mark.filterwarnings("ignore::DeprecationWarning"),
+]
 
 
 async def test_a_job_matches_its_recording(request):

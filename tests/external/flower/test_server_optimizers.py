@@ -39,7 +39,9 @@ def with_flowers_strategy(app, paths):
     return arrays
 
 
-@pytest.mark.parametrize("strategy", ["FedAdam(", *(pytest.param(one, marks=pytest.mark.long) for one in OTHERS)])
+@pytest.mark.parametrize(
+    "strategy", ["FedAdam(", *(pytest.param(one, marks=pytest.mark.tier("release")) for one in OTHERS)]
+)
 def test_unequal_sites_end_with_flowers_model(strategy, data, tmp_path):
     app = shutil.copytree(APP, tmp_path / "app")
     source = (app / "demo/server.py").read_text().replace("        server_momentum=0.5,\n", "")

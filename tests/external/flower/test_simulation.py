@@ -8,7 +8,7 @@ import pytest
 from node.app.authoring.drafts.flower import draft_flower
 from tests.tools.simulated_jobs import assert_same_model, make_reproducible
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(900)]
 
 
 @pytest.mark.parametrize("name", ["scikit-learn", "pytorch"])

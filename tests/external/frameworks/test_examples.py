@@ -25,7 +25,7 @@ from node.engine.training.files import read_finished
 from node.testing.processes import ProcessCluster
 from tests.external.frameworks.worker import trainable
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.filterwarnings("ignore")]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(1800), pytest.mark.filterwarnings("ignore")]
 
 EXAMPLES = Path(__file__).parents[3] / "docs" / "examples"
 ROUNDS = 8

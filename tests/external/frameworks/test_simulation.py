@@ -7,7 +7,7 @@ import pytest
 from tests.external.frameworks.test_examples import EXAMPLES, ROUNDS, example  # noqa: F401 a fixture
 from tests.tools.simulated_jobs import assert_same_model, make_reproducible
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900), pytest.mark.filterwarnings("ignore")]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(900), pytest.mark.filterwarnings("ignore")]
 
 
 async def test_the_simulator_matches_members(example, tmp_path):  # noqa: F811

@@ -11,7 +11,7 @@ from node.learning.script.environment import ScriptError
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.tier("release")
 
 SCRIPT = """
 import lepton, pytorch_lightning as pl, torch

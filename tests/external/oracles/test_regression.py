@@ -140,7 +140,7 @@ def test_cox_against_lifelines(name, outcome, terms, stratum):
     assert fit["likelihood_ratio"]["p"] == pytest.approx(expected.log_likelihood_ratio_test().p_value, rel=1e-6)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("family", ["binomial", "gaussian"])
 def test_million_rows_take_at_most_twice_the_cpu_time_of_statsmodels(family):
     random = np.random.default_rng(0)

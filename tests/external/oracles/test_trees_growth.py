@@ -165,7 +165,7 @@ def test_rare_positives_and_heavy_tails_match_xgboost(task):
     assert_same_margins(hard_problem(task, 50_000, **SETTINGS), tolerance=1e-4)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("task", ["binary", "regression"])
 def test_defaults_score_like_xgboost_on_rare_positives_and_heavy_tails(task):
     problem = hard_problem(task, 100_000, held_out=np.arange(100_000) % 5 == 0, early_stopping_rounds=40)

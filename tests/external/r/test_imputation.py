@@ -100,7 +100,7 @@ async def test_the_methods_of_r_describe_the_pooled_fit(rscript, tmp_path):
         await rscript("methods.R", LEPTON_REMOTE=url, LEPTON_TOKEN=token_of(member, "ana", "admin"))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.timeout(7200)
 async def test_bias_and_coverage_in_simulated_studies_match_mice(rscript, tmp_path):
     """The studies take turns with the three models. Both programs get the same rows, so differences are paired."""
@@ -132,7 +132,7 @@ async def test_bias_and_coverage_in_simulated_studies_match_mice(rscript, tmp_pa
     assert not mismatches
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(("shape", "term", "function", "is_unsuited"), SHAPES)
 async def test_simulated_columns_that_are_not_normal_match_the_default_of_mice_or_warn(

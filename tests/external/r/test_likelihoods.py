@@ -56,7 +56,7 @@ async def test_model_is_within_a_thousandth_of_a_standard_error_of_r(reference, 
     assert_equals_r(await fit_case(stats, case), r)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("data", sorted({case["data"] for case in CASES}))
 async def test_models_on_four_daemons_are_within_a_thousandth_of_a_standard_error_of_r(

@@ -79,7 +79,7 @@ async def test_a_refresh_returns_the_versions_and_ends_queries_from_earlier_fits
             await rscript("waiting.R", **remote)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("disclosure", "protocol"), [("exact", 6), ("guarded", 6), ("guarded", 5)])
 async def test_follow_up_queries_stop_after_an_opt_out(rscript, tmp_path, disclosure, protocol):
     # The subset leaves out only the person who opts out, so the rows used stay the same, and the others are hidden.
@@ -101,7 +101,7 @@ async def test_follow_up_queries_stop_after_an_opt_out(rscript, tmp_path, disclo
             await rscript("after.R", **remote)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_rerun_of_a_propensity_analysis_equals_r_on_the_new_rows(rscript, tmp_path):
     new_rows = table("m1", [*rows_of("m1"), *rows_of("m2")])
     (tmp_path / "rows.csv").write_text(new_rows)

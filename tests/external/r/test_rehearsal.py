@@ -128,7 +128,7 @@ async def test_a_rehearsal_equals_r_and_applies_the_rules(rscript, tmp_path):
     await rscript("rehearsal.R", COMMAND=str(Path(sys.executable).with_name("lepton")))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_every_kind_of_fit_has_the_usual_methods(rscript):
     await rscript(Path(__file__).with_name("methods.R"), COMMAND=str(Path(sys.executable).with_name("lepton")))
 

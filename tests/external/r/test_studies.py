@@ -90,7 +90,7 @@ async def test_the_habits_of_r_users_give_the_results_of_r(cluster, rscript, tmp
     await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, LEPTON_TOKEN=token)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.timeout(600)
 async def test_a_propensity_analysis_equals_that_of_r(cluster, rscript, tmp_path):
     await rscript("-e", f"source('{HERE / 'tables.R'}'); write_tables()")

@@ -9,10 +9,12 @@ import pytest
 from tests.members.recordings.scenarios import MEMBERS, record_basics, record_uses
 from tests.members.recordings.transcript import transcript
 
-pytestmark = [pytest.mark.slow, pytest.mark.smoke, pytest.mark.cpu_only, pytest.mark.usefixtures("forked_tasks")]
+pytestmark = [pytest.mark.cpu_only, pytest.mark.usefixtures("forked_tasks")]
 
 
-@pytest.mark.parametrize("family", ["tabular", "program", "trees", pytest.param("script", marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "family", ["tabular", "program", "trees", pytest.param("script", marks=pytest.mark.tier("release"))]
+)
 async def test_a_job_matches_its_recording(family, request):
     async with transcript(MEMBERS[family], request) as shell:
         await record_basics(shell, family)
@@ -20,7 +22,7 @@ async def test_a_job_matches_its_recording(family, request):
     shell.compare(family)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("family", ["tabular", "program", "trees", "script"])
 async def test_the_uses_of_a_model_match_their_recording(family, request):
     async with transcript(MEMBERS[family], request) as shell:

@@ -7,7 +7,7 @@ import pytest
 from tests.tools.fuzz.command import main
 from tests.tools.fuzz.run import BATCH, feed_one, run_target
 from tests.tools.fuzz.targets import TARGETS, Target
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
 INPUTS = 10_000
 RARELY_VALID = ("contract-training",)
@@ -19,7 +19,7 @@ KEPT = sorted((Path(__file__).parent / "kept").glob("*/*"))
 @pytest.mark.parametrize(
     ("name", "inputs"),
     [(name, INPUTS if name in RARELY_VALID else BATCH) for name in TARGETS]
-    + [long(name, INPUTS) for name in TARGETS if name not in RARELY_VALID],
+    + [in_release(name, INPUTS) for name in TARGETS if name not in RARELY_VALID],
 )
 def test_every_input_is_accepted_or_rejected_with_a_declared_error(name: str, inputs: int) -> None:
     target = TARGETS[name]

@@ -9,10 +9,10 @@ from node.edge.storage.errors import StoreError
 from tests.tools.power import Disk, Journal, lose_power, recording, write_image
 from tests.tools.power.journal import Mark, Sync, Write
 from tests.tools.power.ledger import Life, Promise, check_reopened
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
 
-@pytest.mark.parametrize(("seed", "blocks", "points"), [(1, 15, 30), long(2, 15, 30), (3, 40, 5)])
+@pytest.mark.parametrize(("seed", "blocks", "points"), [(1, 15, 30), in_release(2, 15, 30), (3, 40, 5)])
 async def test_no_acknowledged_block_is_lost(recorded: Path, seed: int, blocks: int, points: int) -> None:
     crashes = await lose_power(recorded, seed, blocks, points)
 

@@ -84,7 +84,7 @@ def folder(tmp_path):
     return tmp_path
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_every_method_of_the_async_client_has_a_blocking_twin(folder):
     original, member = Member(folder), lepton.connect(folder)
     groups = [name for name, value in vars(Member).items() if isinstance(value, cached_property)]
@@ -134,7 +134,7 @@ def test_context_manager_passes_on_the_error():
     assert service.events == [KeyError]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_a_context_that_outlives_a_call_does_not_keep_its_result():
     service = blocking(Service())
 

@@ -13,7 +13,7 @@ from node.base.ml.ports import LearnerError
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 X, NOISE = np.random.default_rng(0).normal(size=(2, 120))
 COST, IS_HIGH = np.exp(X + NOISE / 2), X + NOISE > 0

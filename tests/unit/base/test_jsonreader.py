@@ -24,7 +24,7 @@ def read(content):
     }
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @given(st.dictionaries(st.text(), VALUES, max_size=3), st.sampled_from([None, 1]), st.booleans())
 def test_any_object_is_read(document, indent, ensure_ascii):
     assert read(json.dumps(document, indent=indent, ensure_ascii=ensure_ascii).encode()) == document

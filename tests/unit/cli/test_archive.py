@@ -62,7 +62,7 @@ def test_systemd_credential_is_used(north, tmp_path, monkeypatch):
     assert run("--dir", "new", "restore", "backups/a").exit_code == 0
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.real_exec
 def test_failed_write_leaves_no_file(north):
     (north / "large").write_bytes(os.urandom(3 << 20))
@@ -79,7 +79,7 @@ def test_failed_write_leaves_no_file(north):
     assert "no backup was made" in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.real_exec
 def test_sigterm_leaves_no_file(north):
     with (north / "sparse").open("wb") as file:

@@ -17,7 +17,7 @@ from typer.testing import CliRunner
 from node.cli.main import _describe, lepton
 from node.edge.storage import StoreError
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 NAMES = get_command(lepton).list_commands(None)
 needs_current_typer = pytest.mark.skipif(
     Version(typer.__version__) < Version("0.29"),

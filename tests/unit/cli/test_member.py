@@ -29,7 +29,7 @@ except FileError as error:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_a_daemon_that_has_its_keys_open_keeps_no_passphrase(tmp_path):
     """It opens the organisation key too, which lies in the same folder."""
     secret, member = tmp_path / "passphrase", tmp_path / "ada"

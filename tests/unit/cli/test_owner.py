@@ -14,7 +14,7 @@ import node
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="only root becomes another user"),
     pytest.mark.real_exec,
-    pytest.mark.slow,
+    pytest.mark.tier("ci"),
 ]
 
 NOBODY = 65_534

@@ -14,7 +14,7 @@ from node.cli.main import lepton
 from node.edge.rpc import OperatorServer
 from node.testing.cluster import Cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 # The import contracts in pyproject.toml don't see what a package's `__init__` or a library imports.
 NEVER = {

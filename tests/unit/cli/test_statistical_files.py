@@ -15,7 +15,7 @@ from node.app.authoring.files.schemafile import read_schema_file
 from node.app.practice.plan import member_names, partition_rows, read_scenario
 from node.cli.main import lepton
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 LABELS = {"sex": {1: "male", 2: "female"}, "died": {0: "Survived", 1: "Died"}}
 MEANINGS = {"age": 'Age in "years"\x1b', "sex": "Sex at birth"}

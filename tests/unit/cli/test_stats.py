@@ -15,7 +15,7 @@ from node.base.errors import EXPLAINED
 from node.cli.main import lepton as application
 from tests.tools.trial_rows import HEADER, trial_rows, write_trial
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 ROWS = trial_rows(1)
 

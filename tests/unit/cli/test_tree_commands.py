@@ -28,7 +28,7 @@ def write_rows(folder, count):
     (folder / "rows.csv").write_text("age,noise,ill\n" + "".join(lines))
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("rows", "options", "is_suggested"),
     [
@@ -64,7 +64,7 @@ def test_options_that_exclude_trees_are_rejected_before_anything_is_read(run, tm
     assert not (tmp_path / "job.toml").exists()
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_check_trains_trees_and_counts_boosting_rounds(run, tmp_path):
     write_rows(tmp_path, 1200)
     run("job new rows.csv --label ill --model trees")
@@ -86,7 +86,7 @@ def test_check_trains_trees_and_counts_boosting_rounds(run, tmp_path):
     assert report["trained_on"] < 0.85 * 900, "a fifth of the other rows is for early stopping"
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_check_names_the_settings_that_prevent_splits_and_masks(run, tmp_path):
     write_rows(tmp_path, 400)
     run("job new rows.csv --label ill --model trees")

@@ -149,7 +149,7 @@ def read(path, **options):
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=pytest.mark.long) if name in SLOW else name for name in CASES]
+    "name", [pytest.param(name, marks=pytest.mark.tier("release")) if name in SLOW else name for name in CASES]
 )
 def test_an_oversized_table_is_refused(tmp_path, name):
     write, limit = CASES[name]

@@ -14,7 +14,7 @@ import uvloop
 from node.learning.script.environment import DATA_VARIABLE
 from tests.tools.forking.client import COMMAND, SCRIPT, WORKER, children
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="the fork server needs Linux")]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.skipif(sys.platform != "linux", reason="the fork server needs Linux")]
 
 BOTH_WAYS = pytest.mark.parametrize("is_forked", [True, pytest.param(False, marks=pytest.mark.real_exec)])
 

@@ -132,7 +132,7 @@ ASKS = "import sys; from pathlib import Path; from tests.tools.soak.checks impor
 """The folder's name is among its words, as with `scripts/search soak --dir`."""
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_what_runs_in_the_folder_is_found_and_who_asks_is_not(tmp_path):
     asked = [sys.executable, "-c", f"{ASKS} print(nothing_left(Path(sys.argv[1])).holds)", str(tmp_path)]
     said = subprocess.run(asked, cwd=ROOT, capture_output=True, text=True, check=True)

@@ -86,7 +86,7 @@ def test_merged_ids_get_a_warning_but_repeated_ones_do_not(read):
     assert "有 1 个标识符" in Translations("zh").message(summary.notes[-1])
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 async def test_worker_skips_other_spellings_of_a_long_list_of_opt_outs(tmp_path):
     table = id_table(write(tmp_path / "t.csv", id=CLEAN), IdKind.LOOSE)
     excluded = ("qq-100003-c", *(f"ZZ{at:09}" for at in range(30_000)))

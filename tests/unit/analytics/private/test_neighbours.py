@@ -29,7 +29,7 @@ from node.analytics.worker.process import Worker
 from node.base.errors import EXPLAINED
 from node.base.sandbox.extra_files import digest_of
 from node.tables import file_source
-from tests.tools.variants import long, sample
+from tests.tools.variants import in_release, sample
 
 SITES = ("east", "west")
 NAMES = ("id", "age", "weight", "days", "died", "grade", "smoker", "seen")
@@ -141,7 +141,7 @@ def sent(analysis, path, state):
     ("kind", "unit"),
     [
         *((kind, "id") for kind in QUERIES),
-        *(long(kind, None) for kind in QUERIES if kind != "table1"),
+        *(in_release(kind, None) for kind in QUERIES if kind != "table1"),
         ("table1", None),
     ],
 )

@@ -17,7 +17,7 @@ from node.analytics.spec.descriptive import Count
 from node.analytics.spec.formula.models import glm_query, with_options
 from node.analytics.sums.frame import Frame
 from tests.tools.private_reports import categorical, numeric, private_analysis, private_report
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
 FLAG = categorical("0", "1")
 COLUMNS = {
@@ -180,8 +180,8 @@ def test_a_value_that_its_range_makes_defined_is_used():
     ("outcome", "family", "unit"),
     [
         ("cost", "gaussian", None),
-        long("disease", "binomial", None),
-        long("cost", "gaussian", "id"),
+        in_release("disease", "binomial", None),
+        in_release("cost", "gaussian", "id"),
         ("disease", "binomial", "id"),
     ],
 )

@@ -202,7 +202,7 @@ def test_few_censorings_give_the_same_result_whatever_their_number(sites: int) -
     assert "at least 25" in as_text(first)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @given(st.lists(st.tuples(*[st.sampled_from([0, 0, 0, 1, 1, 2, 9])] * 2), min_size=2, max_size=40))
 def test_merging_leaves_no_small_count(cells: list[tuple[int, int]]) -> None:
     events, censored = np.array(cells).T.copy()

@@ -20,7 +20,7 @@ def numbers(entry):
     return [entry[key] for key in ("n", "mean", "sd", "q1", "median", "q3")]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("by", "sites", "resolution", "rules"),
     [("arm", 3, 0.01, True), ("sex", [0] * 200 + [1] * 5 + [3] * 35, None, True), ("arm", 1, None, False)],

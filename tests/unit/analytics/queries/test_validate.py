@@ -57,7 +57,7 @@ def test_auc_and_its_interval_match_proc(sites: int) -> None:
     assert render(report, "svg")
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("intercept", "score"),
     [(-7, expit), (-1, lambda z: expit(z * 1e-5)), (0, lambda z: expit(20 * z - 200)), (0, lambda z: expit(-z))],

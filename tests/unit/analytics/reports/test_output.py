@@ -244,7 +244,7 @@ FIGURES = st.one_of(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @settings(max_examples=50)
 @given(FIGURES)
 def test_any_numbers_give_a_figure_with_finite_coordinates(figure):

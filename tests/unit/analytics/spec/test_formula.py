@@ -156,7 +156,7 @@ def test_reference_that_would_be_ignored_is_an_error(references, remedy):
         parse("y ~ stage + g", references=references)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @settings(max_examples=60, derandomize=True)
 @given(st.lists(st.sampled_from([*"abg012+-*:^(),`~", "log(", "I(", "strata(", "offset(log(", "site"]), max_size=9))
 def test_any_text_is_an_error_or_expands_to_itself(tokens):

@@ -19,7 +19,7 @@ from node.edge.storage.identity import check_card
 from node.edge.storage.keys import generations, key_path
 from node.ledger.contracts.membership import keys_of
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 A = OrgId("a")
 PASSPHRASE = "a long enough one"

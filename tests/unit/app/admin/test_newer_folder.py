@@ -112,7 +112,7 @@ def error_of(folder, *words):
     return str(result.exception).replace(str(folder), "")
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("upgrade", [*MARKED_FILES, unmarked_files])
 def test_commands_report_a_newer_release_and_change_nothing(folder, upgrade):
     upgrade(folder)

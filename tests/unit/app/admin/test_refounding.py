@@ -38,7 +38,7 @@ from node.ledger.refounding.record import Endorsement, Record, block_signing_byt
 from node.ledger.refounding.successor import derive_successor
 from node.ledger.snapshot import Chunk
 from tests.tools.stopped_network import PASSPHRASE, StoppedNetwork
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
 ROOT = Path(__file__).resolve().parents[4]
 TRIO = ("ada", "bob", "cid")
@@ -596,8 +596,8 @@ def test_the_protocol_version_stays_and_can_be_upgraded(tmp_path, version):
     assert protocol.in_force(net.state) == protocol.LATEST
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("killed", [long(0), long(1), long(2), long(3), 4])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("killed", [in_release(0), in_release(1), in_release(2), in_release(3), 4])
 def test_a_step_that_is_killed_at_any_change_can_be_repeated(net, tmp_path, killed):
     steps = [("ada", "file", "--with", "bob"), ("bob", "file"), ("ada", "file"), ("bob", "file")]
     steps.append(("cid", "ada/genesis.json"))

@@ -127,7 +127,7 @@ class CountedState(MemoryState):
             yield entry
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_a_list_does_not_take_longer_the_more_one_member_has_made():
     bench = ContractBench(ACCESS, ("ada", "eve"))
     bench.state = state = CountedState()

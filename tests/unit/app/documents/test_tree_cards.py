@@ -103,7 +103,7 @@ def test_a_card_without_the_model_file_has_no_importances(story, verify):
     assert verify(card, MODEL).model_checked
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_the_proof_has_the_same_keys_after_many_sums(card):
     assert len(embedded_in(tree_job(MODEL, sums=12).card()).excerpt.entries) == len(embedded_in(card).excerpt.entries)
 

@@ -54,7 +54,7 @@ def test_reserve_takes_half_of_the_last_space_and_keeps_it(tmp_path, monkeypatch
     assert os.path.getsize(tmp_path / "reserve") == MIB // 2
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.real_exec
 def test_stop_and_prune_work_on_a_full_disk(tmp_path):
     if not shutil.which("unshare") or subprocess.run([*OWN_MOUNTS, "true"], check=False).returncode:

@@ -39,7 +39,7 @@ def test_options_that_cannot_apply_to_trees_are_rejected(options):
         check(scenario, 4, 10)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_a_scenario_counts_boosting_rounds_and_its_centralized_baseline_is_the_federated_model(tmp_path):
     columns = [{"kind": "numeric", "name": "age"}]
     recipe = {

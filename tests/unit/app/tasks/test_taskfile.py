@@ -35,7 +35,7 @@ def test_items_are_a_number_or_a_list(tmp_path):
     assert (terms.items, inputs.item(1)) == (2, "b")
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.usefixtures("forked_tasks")
 def test_a_task_may_need_more_than_its_owners_machine_has(tmp_path):
     (tmp_path / "node.toml").write_text('org = "ada"\nlisten = "127.0.0.1:7400"\n[compute]\nmemory_mb = 1000\n')

@@ -13,7 +13,7 @@ from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.spec.modelfile import open_forest
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 
 def config_in(folder, model=None, **fields):

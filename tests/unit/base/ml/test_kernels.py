@@ -45,7 +45,7 @@ def test_both_versions_give_the_same_bits(compiled):
     assert differences(compiled, 400) == []
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.real_exec
 @pytest.mark.skipif(not CAN_BUILD, reason=NO_COMPILER)
 @pytest.mark.parametrize(

@@ -78,7 +78,7 @@ def random_range(rng, around):
     return rng.choice([None, [0, 1], *[[low, low + 10 ** rng.uniform(-6, 1)]] * 6])
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("direction", ["maximize", "minimize"])
 @pytest.mark.parametrize("name", [*BUILT_IN_METRICS, "c_index", "loss", "dice"])
 def test_the_published_score_is_a_monotonic_function_of_the_default_grid(name, direction):

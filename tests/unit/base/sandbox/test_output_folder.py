@@ -68,7 +68,7 @@ def test_folders_without_permissions_are_listed_and_deleted(outputs):
     assert os.listdir(outputs.path) == []
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_a_tree_deeper_than_any_path_is_listed_in_part_and_deleted(outputs):
     nest(outputs.path, 1100)
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.tier("ci"),
     pytest.mark.skipif((sys.platform, platform.machine()) != ("linux", "x86_64"), reason="uses x86-64 syscall numbers"),
 ]
 

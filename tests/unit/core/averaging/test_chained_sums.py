@@ -69,7 +69,7 @@ def test_sums_of_any_length_equal_plain_sums(size, is_masked):
     assert_exact(network)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_64_members_get_the_plain_sums():
     network = Network(64, Algorithm(2, (1000,)))
     network.run()

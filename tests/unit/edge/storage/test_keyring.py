@@ -18,7 +18,7 @@ from node.edge.storage.keyring import (
 from node.edge.storage.keys import KeyName, generations, key_path
 from node.edge.storage.sealed import FileSealer
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 A = OrgId("a")
 PASSPHRASE = "a long enough one"

@@ -241,7 +241,7 @@ def test_no_passphrase_is_told_by_its_source(tmp_path, monkeypatch):
         read_passphrase(tmp_path / "nowhere", lambda: "typed")
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.timeout(120)
 def test_keys_have_the_full_argon2_cost_and_several_threads_can_read_them_at_once(tmp_path, monkeypatch):
     for name, value in cheap_keys.PRODUCTION.items():

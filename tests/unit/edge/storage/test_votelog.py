@@ -185,7 +185,7 @@ async def test_appending_after_a_torn_tail_loses_nothing(tmp_path: Path) -> None
     assert await read(path) == [b"one", b"after"]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 async def test_the_file_grows_seldom_and_by_zeros(tmp_path: Path) -> None:
     path = tmp_path / "votes"
     FileVoteLog.create(path, CHAIN)

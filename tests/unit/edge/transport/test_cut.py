@@ -13,7 +13,7 @@ async def fetched(party, peer):
         return [chunk async for chunk in party.transport.fetch(peer.org, b"request")]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("cutter", ["a", "b"])
 async def test_a_cut_ends_both_links_and_refuses_new_ones_until_it_is_over(parties, cutter):
     """The lower organisation's dial stays, so each side is once the dialled one."""

@@ -278,7 +278,7 @@ async def test_strangers_at_the_join_port_cost_no_member_its_link(parties):
     assert victim.heard.links == [(linked.org, True)]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 async def test_a_member_holds_no_connections_that_it_does_not_use(parties):
     """Through its handshake, and answering every ping: enough of them would keep out who has to dial in."""
     victim, honest, hostile = await three(parties)

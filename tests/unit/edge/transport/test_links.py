@@ -10,7 +10,7 @@ import pytest
 
 from node.base.types import OrgId
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 A, B, C, D = (OrgId(name) for name in "abcd")
 

@@ -57,7 +57,7 @@ async def number_messages(sender, receiver) -> None:
         await receiver.heard.until(lambda number=number: len(receiver.heard.messages) > number)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("renewing", ["the dialler", "the dialled"])
 async def test_links_are_dialled_anew_with_a_newer_certificate_and_only_then_the_old_ones_end(parties, renewing):
     a, b = await parties.network("a", "b")

@@ -78,7 +78,7 @@ async def test_a_buffering_relay_is_not_flooded(parties):
     assert relay.backlog_max < 4 * PART_BYTES
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("versions", [RELEASED, PROTOCOL_VERSIONS])
 async def test_transfers_work_and_idle_links_stay_up_with_either_version(parties, monkeypatch, versions):
     monkeypatch.setattr(liveness, "HEARTBEAT_S", 0.05)

@@ -34,7 +34,7 @@ class Wire:
                 target.write(piece)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 async def test_a_peer_whose_machine_vanished_is_noticed_within_seconds_at_both_ends(parties):
     a, b = await parties.start("a"), await parties.start("b")
     parties.introduce(a, b, dial=False)

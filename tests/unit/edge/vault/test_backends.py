@@ -38,7 +38,7 @@ from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 from node.edge.vault.s3 import S3Store
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 WORDS = {"label": "Rows", "purpose": "tests", "now_ms": 1_000}
 PLACE = "s3://bucket/lepton"

@@ -105,7 +105,7 @@ def test_copies_come_while_others_go(tmp_path):
     assert {copies.place(*key).get(shared, 5) for key in copies.all()} == {b"chunk"}
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_envelopes_do_not_grow_without_end_and_the_newest_stay(tmp_path):
     envelopes = Envelopes(tmp_path, lambda path, content: path.write_bytes(content) and None)
     bases = [Digest(number.to_bytes(32, "big")) for number in range(ENVELOPES_MAX + 20)]

@@ -172,7 +172,7 @@ def test_what_the_streams_are_made_of():
     assert sum(1 for _ in merges(len(AGREEMENT), 2, 1)) == 360
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_every_interleaving_applies_the_block_once_and_signs_nothing_twice():
     by_catch_up = by_agreement = round_changes = 0
     for order in merges(len(AGREEMENT), 2, 1):

@@ -73,7 +73,7 @@ HEAD = b'{"name":"p","source":"",'
 KEYS = b"".join(b'"%d":0,' % number for number in range(40_000))
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("read", "start", "repeated", "end", "size", "mebibytes_max"),
     [

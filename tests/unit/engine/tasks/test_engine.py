@@ -148,7 +148,7 @@ def combine(results, config):
     assert len(set(end["value"].values())) == 3
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     "source",
     [

@@ -14,7 +14,7 @@ from node.ledger.contracts.training import Leave, Phase
 from tests.tools.training import TrainingWorld
 from tests.tools.variants import sample
 
-pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 PHASES = [
     (0, Phase.PREPARING),

@@ -15,7 +15,7 @@ from node.learning.spec.modelfile import open_forest, open_model
 from node.ledger.contracts.training import JobState, Stop
 from tests.tools.tree_jobs import TreeWorld, trained_locally, tree_recipe
 
-pytestmark = [pytest.mark.virtual_time, pytest.mark.slow]
+pytestmark = [pytest.mark.virtual_time, pytest.mark.tier("ci")]
 
 LONG = tree_recipe(n_estimators=40)
 

@@ -31,7 +31,7 @@ async def run_another_job(world):
     assert world.record(2).candidates == tuple(world.orgs)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("part", "method"),
     [("learner", "statistics"), ("learner", "prepare"), ("learner", "train"), ("rows", "path"), ("rows", "why_not")],

@@ -8,7 +8,7 @@ from node.engine.training.failures import Failures
 from node.ledger.contracts.training import Aggregation, JobState
 from tests.tools.training import TrainingWorld
 
-pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 SECURE = Aggregation(secure=True, max_update_billionths=4 * 10**9)
 HOUR_S = 3600

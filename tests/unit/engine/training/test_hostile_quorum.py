@@ -25,7 +25,7 @@ from node.learning.spec.settings import UNUSED_TRAINING, Metric, Privacy, Start,
 from node.learning.spec.statistics import combine, write_blob
 from node.ledger.contracts.training import Aggregation, JobState, Rule
 from tests.tools.training import WAIT_S, FakeLearner, TrainingWorld
-from tests.tools.variants import long, sample
+from tests.tools.variants import in_release, sample
 
 pytestmark = pytest.mark.virtual_time
 
@@ -311,7 +311,7 @@ def test_every_changed_field_of_a_recipe_is_detected(kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("paths", [["seed"], long(CHANGES)], ids=["seed", "every field"])
+@pytest.mark.parametrize("paths", [["seed"], in_release(CHANGES)], ids=["seed", "every field"])
 async def test_a_model_with_another_recipe_is_rejected(tmp_path, kind, paths):
     assert any(changed(KINDS[kind][0], path) for path in paths)
     for path in paths:
@@ -322,7 +322,7 @@ async def test_a_model_with_another_recipe_is_rejected(tmp_path, kind, paths):
             assert f"differs from the approved one in: {path.partition('.')[0]}." in status
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", sample(KINDS, "plain", "private", "continued", "program"))
 async def test_a_model_with_another_preprocessing_is_rejected(tmp_path, kind):
     for name in PREPROCESSING_CHANGES:

@@ -11,7 +11,7 @@ from node.engine.training.cleanup import LINGER_DEADLINES
 from node.ledger.contracts.training import JobView, Phase, Stop
 from tests.tools.training import TrainingWorld
 
-pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 LENGTH = 100_000
 MODEL_BYTES = 4 * LENGTH

@@ -7,7 +7,7 @@ import pytest
 from node.engine.training.site import DATA_WAIT_MS_MAX
 from tests.unit.engine.training.test_loading import SLOW_S, contributes, paced
 
-pytestmark = [pytest.mark.virtual_time, pytest.mark.slow]
+pytestmark = [pytest.mark.virtual_time, pytest.mark.tier("ci")]
 
 
 def queue(member):

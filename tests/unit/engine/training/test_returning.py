@@ -9,7 +9,7 @@ from node.ledger.contracts.training import Phase
 from tests.tools.training import TrainingWorld
 from tests.tools.variants import sample
 
-pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 DEADLINE_S = 5
 GATHERING = ((1, Phase.CLOSING), (2, Phase.COMMITTING))

@@ -22,7 +22,7 @@ from node.engine.training.secure.pieces import RevealRequest, SharesRequest
 from node.ledger.contracts.training import Aggregation, Phase, Rule
 from tests.tools.training import TrainingWorld
 
-pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 M0, M1, M2 = OrgId("m0"), OrgId("m1"), OrgId("m2")
 LIMITED = Aggregation(max_update_billionths=4 * 10**9)

@@ -25,7 +25,7 @@ from tests.tools.entropy import SeededEntropy
 from tests.tools.secure_world import ROWS
 from tests.tools.server_optimizers import server_steps
 from tests.tools.training import FakeLearner, TrainingWorld
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
 pytestmark = pytest.mark.virtual_time
 
@@ -174,7 +174,9 @@ JUMP = [5e-5] * 10 + [0.05] * 3
 """The scale is at its floor when the updates grow a thousandfold."""
 
 
-@pytest.mark.parametrize("growth", [long([10, 100, 1000, 1000]), [31, 1000, 1000]], ids=["in three rounds", "in two"])
+@pytest.mark.parametrize(
+    "growth", [in_release([10, 100, 1000, 1000]), [31, 1000, 1000]], ids=["in three rounds", "in two"]
+)
 async def test_a_thousandfold_warm_up_loses_nothing(tmp_path, growth):
     async with running(tmp_path, 1e-3 * np.array([1] * 10 + growth)) as world:
         model = parameters(await world.finished())

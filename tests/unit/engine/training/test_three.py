@@ -7,7 +7,7 @@ import pytest
 from node.ledger.contracts.training import Phase, awaited, upgrade_helps
 from tests.tools.training import TrainingWorld
 
-pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 PHASES = [(0, Phase.PREPARING), (1, Phase.COMMITTING), (1, Phase.REDUCING), (1, Phase.CLOSING)]
 

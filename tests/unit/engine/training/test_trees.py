@@ -21,7 +21,7 @@ from node.learning.spec.modelfile import open_forest, open_model, start_of
 from node.ledger.contracts.training import JobState, Leave, Phase, Stop
 from tests.tools.tree_jobs import HEADER, TreeWorld, trained_locally, tree_recipe, tree_rows
 
-pytestmark = [pytest.mark.virtual_time, pytest.mark.slow]
+pytestmark = [pytest.mark.virtual_time, pytest.mark.tier("ci")]
 
 LONG = tree_recipe(n_estimators=30)
 LAST = 9
@@ -32,7 +32,7 @@ DEAD = "The training process was killed."
 def first_only(*cases):
     """The other cases run with `--long`."""
     values = [case if isinstance(case, tuple) else (case,) for case in cases]
-    return [pytest.param(*case, marks=[pytest.mark.long] if at else []) for at, case in enumerate(values)]
+    return [pytest.param(*case, marks=[pytest.mark.tier("release")] if at else []) for at, case in enumerate(values)]
 
 
 async def reaching(world, number):
@@ -400,7 +400,7 @@ async def test_a_peer_that_serves_corrupt_histograms_ends_the_job(tmp_path):
         assert await failure(world) in ("m0 left: received-corrupt-data", "m1 left: received-corrupt-data")
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_a_peer_that_withholds_its_histograms_stalls_the_job_without_a_smaller_sum(tmp_path):
     async with TreeWorld(tmp_path, 3) as world:
         world.blocked = {("m0", "m2"), ("m1", "m2")}

@@ -15,7 +15,7 @@ from node.ledger.contracts.training import Leave, Phase
 from tests.tools.job_consent import job_gate
 from tests.tools.start_world import START, StartLearner, StartWorld
 
-pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 RECIPE = {
     "label": "disease",

@@ -10,7 +10,7 @@ from node.engine.training.requests import LeavesRequest
 from node.ledger.contracts.training import Aggregation, Late, Missing, Phase, Rule
 from tests.tools.training import TrainingWorld
 
-pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 ROBUST = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24)
 ATTACKER = "m0"

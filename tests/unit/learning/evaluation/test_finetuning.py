@@ -31,7 +31,7 @@ from node.learning.training.model import predictions
 from node.learning.training.rescaling import rescaled
 from node.learning.worker import one_shot
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 KEY = b"a member's split key"
 LABELS = {
@@ -279,7 +279,7 @@ async def test_bad_arguments_are_rejected_before_training(tmp_path, monkeypatch,
         await Member(tmp_path).models.finetune("model.safetensors", **arguments)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_program_with_its_own_metric_and_a_data_folder_runs_in_a_worker(tmp_path, monkeypatch):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
     inputs = torch.linspace(-1, 1, 400)

@@ -32,7 +32,7 @@ from node.learning.trees.local import train_locally
 from node.learning.trees.outputs import forest_outputs
 from node.learning.trees.table import table_of
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 HORIZON = 3
 WINDOWS = {name: [5] for name in ("mean", "std", "min", "max")} | {"drift": [[2, 20]]}

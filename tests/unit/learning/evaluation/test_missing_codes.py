@@ -24,7 +24,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.worker import one_shot
 
-pytestmark = [pytest.mark.slow, pytest.mark.cpu_only]
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.cpu_only]
 
 KEY = b"key"
 RECIPE = {

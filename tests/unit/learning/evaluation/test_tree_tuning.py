@@ -12,7 +12,7 @@ from node.learning.spec.forest_codec import encode_tree
 from node.learning.spec.modelfile import open_forest
 from tests.tools.forests import random_model_file, tree_recipe
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 KEY = b"a member's split key"
 

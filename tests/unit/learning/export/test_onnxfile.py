@@ -21,7 +21,7 @@ from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 COLUMNS = [
     {"kind": "numeric", "name": "age", "missing": [0, "?"]},
@@ -86,7 +86,7 @@ def test_the_graph_answers_what_predict_does(tmp_path, model, label):
     np.testing.assert_allclose(found, expected, rtol=1e-5, atol=1e-5)
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 async def test_the_graph_of_a_program_that_reads_images_takes_them(tmp_path):
     data = Path(node.app.practice.__file__).parent / "scenarios/digits/east.parquet"
     recipe = json.dumps(

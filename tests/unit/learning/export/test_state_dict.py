@@ -33,7 +33,7 @@ def predict(model, batch):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 async def test_the_exported_state_dict_reproduces_the_predictions(tmp_path, monkeypatch):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
     training = {"epochs": 1, "batch_rows": 6, "optimiser": "sgd", "learning_rate": 0.1}

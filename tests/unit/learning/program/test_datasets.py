@@ -152,7 +152,7 @@ group_ids = lambda data, config: range(90)""",
 }
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("case", STRUCTURES)
 def test_an_ordinary_program_learns(case, tmp_path):
     trial = try_job(recipe(STRUCTURES[case], label="y"), tmp_path, 2)

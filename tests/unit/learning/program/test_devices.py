@@ -138,9 +138,11 @@ PROGRAMS = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
-    "label", [pytest.param("y", marks=pytest.mark.long), {"kind": "numeric", "name": "y"}], ids=["binary", "numeric"]
+    "label",
+    [pytest.param("y", marks=pytest.mark.tier("release")), {"kind": "numeric", "name": "y"}],
+    ids=["binary", "numeric"],
 )
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_program_trains_as_on_the_cpu(name, label, tmp_path, monkeypatch):

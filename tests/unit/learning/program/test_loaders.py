@@ -152,7 +152,7 @@ WITH_WORKERS = {
 }
 ALL_LOADERS = [
     *(pytest.param(loader, id=name) for name, loader in LOADERS.items()),
-    *(pytest.param(loader, id=name, marks=pytest.mark.slow) for name, loader in WITH_WORKERS.items()),
+    *(pytest.param(loader, id=name, marks=pytest.mark.tier("ci")) for name, loader in WITH_WORKERS.items()),
 ]
 
 
@@ -183,7 +183,7 @@ def test_weighted_sampler_balances_classes_and_skips_a_rare_one(tmp_path):
     assert 0.4 < np.mean(np.array(drawn) < 8) < 0.6
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_persistent_workers_outlive_rounds_and_validation(tmp_path):
     source = """
 class Noisy(Dataset):
@@ -287,7 +287,7 @@ REORDERED = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("case", REORDERED)
 def test_predictions_and_groups_stay_with_their_examples(tmp_path, case):
     # Full batches, ids that do not depend on the order, and one group for each block make the results comparable.

@@ -207,7 +207,7 @@ def test_job_check_rejects_unsaved_state_by_name(data, case):
         try_job(recipe(parts), data, 2)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("case", UNSAVED)
 def test_a_released_job_with_unsaved_state_finishes_and_evaluates_the_file(data, case):
     evaluated, saved = evaluated_and_saved(UNSAVED[case][0], data, version=1)

@@ -47,7 +47,7 @@ def test_only_the_scripts_own_files_can_appear_in_the_working_directory(names, s
         script.load_data("data", CONFIG | {"working_files": names})
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_parameters_outside_the_model_fail_only_a_job_from_a_new_draft(script):
     script.load_data("data", CONFIG)
 

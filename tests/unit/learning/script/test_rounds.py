@@ -386,7 +386,7 @@ def test_batch_norm_progress_follows_the_momentum_of_each_batch(worker):
     assert b"node." not in checkpoint
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 def test_a_compiled_model_is_not_compiled_again_in_each_round(worker):
     model, graphs = nn.Sequential(nn.Linear(2, 2), nn.BatchNorm1d(2)), []
     compiled = torch.compile(model, backend=lambda graph, _inputs: graphs.append(graph) or graph.forward)

@@ -151,7 +151,7 @@ def test_malformed_trees_are_rejected(data, message):
         decode_trees(data)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_the_number_of_trees_is_limited():
     with pytest.raises(LearnerError, match="too many trees"):
         decode_trees(raw_tree([LEAF], []) * (TREES_MAX + 1))
@@ -195,7 +195,7 @@ def test_a_later_format_asks_for_an_upgrade():
         decode_forest(b"LPTF\x02" + encode_forest(FOREST)[5:])
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("task", LABELS)
 def test_a_mutated_file_is_rejected_or_is_a_canonical_model(task):
     rng, accepted = np.random.default_rng(list(LABELS).index(task)), 0

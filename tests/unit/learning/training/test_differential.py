@@ -6,7 +6,7 @@ from tests.tools.differential.cases import draw
 from tests.tools.differential.compare import compare
 from tests.tools.differential.observe import in_this_process
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 
 @pytest.mark.parametrize("seed", range(30))

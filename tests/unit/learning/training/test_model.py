@@ -368,7 +368,7 @@ def test_raw_rows_are_scored_in_order_from_csv_and_parquet_without_label(data, t
     assert scored == predict(file, data)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_a_model_of_thousands_of_features_for_each_row_is_applied_in_pieces(tmp_path):
     """A file of a few hundred kilobytes took gigabytes for the rows of an ordinary table."""
     names = {f"c{at}": tuple(f"{value}" for value in range(1_000)) for at in range(6)}

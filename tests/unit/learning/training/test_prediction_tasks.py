@@ -137,7 +137,7 @@ def test_figures_by_hand():
     assert (numbers.r_squared, numbers.mean_error) == (0.5, pytest.approx(1 / 3))
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("how", ["class_weights", "weight"])
 @pytest.mark.cpu_only  # thousands of steps, which the simulation slows down
 def test_a_row_counts_as_much_as_its_weight_says(tmp_path, how):

@@ -124,7 +124,7 @@ def test_the_held_out_split_changes_neither_the_row_count_nor_other_rows(tmp_pat
         assert sides[0] == sides[1]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_held_out_rows_do_not_affect_the_update(tmp_path):
     recipe = JobSpec.parse(recipe_json(held_out=True)).recipe
     updates = {True: [], False: []}

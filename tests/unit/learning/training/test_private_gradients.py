@@ -134,7 +134,7 @@ def assert_close(actual, expected, tolerance=1e-5):
 
 
 @pytest.mark.parametrize("name", NETWORKS)
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_gradients_equal_those_of_a_plain_loop(name):
     torch.manual_seed(0)
     build, is_vectorized = NETWORKS[name]
@@ -151,7 +151,7 @@ def test_gradients_equal_those_of_a_plain_loop(name):
 
 
 @pytest.mark.parametrize("name", ["transformer", "lstm"])
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_gradients_on_a_gpu_equal_those_on_the_cpu(name, simulated_device):
     network = NETWORKS[name][0]()
     expected = plain_gradients(network)
@@ -162,7 +162,7 @@ def test_gradients_on_a_gpu_equal_those_on_the_cpu(name, simulated_device):
 
 
 @pytest.mark.parametrize("name", NETWORKS)
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_the_checks_accept_the_network(name):
     torch.manual_seed(0)
     recipe, rows = recipe_with(), Rows(8, {}, {}, None, (), examples=Examples(Pairs(CODES, LABELS), np.arange(8)))

@@ -10,7 +10,7 @@ from node.base.types import ZERO_DIGEST
 from node.core.averaging.fedavg import flat
 from node.learning.worker.learner import ProcessLearner
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 NORM, PERSONS, VISITS, EXTREME_ROWS = 0.5, 60, 3, 500
 RECIPE = {

@@ -64,7 +64,7 @@ async def test_a_host_that_cannot_store_the_data_is_stopped_and_replaced(tmp_pat
     assert [link.is_stopped for link in links] == [True, True]
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 async def test_a_host_computes_the_same_histograms_and_keeps_its_rows_loaded(tmp_path):
     data, job, recipe = tmp_path / "rows.csv", bytes(32), json.dumps(tree_recipe()).encode()
     data.write_text(HEADER + tree_rows(0))

@@ -11,7 +11,7 @@ from tests.bench.ruled import ruled_chain
 from tests.tools import ROOT
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_decisions_are_the_same_under_any_hash_seed() -> None:
     running = [
         subprocess.Popen(

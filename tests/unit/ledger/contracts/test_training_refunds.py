@@ -200,7 +200,7 @@ def assert_totals_match_the_charges_and_stay(run):
     assert all(privacy.spent(run.society.state, f"{org}/rows") == totals[f"{org}/rows"] for org in ORGS)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", sample(range(30), *range(8)))
 def test_a_random_job_costs_exactly_the_rounds_with_a_commitment(seed):
     run = RandomPrivateJob(seed, protocol=3)

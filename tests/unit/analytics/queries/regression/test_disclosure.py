@@ -251,7 +251,7 @@ def test_design_has_a_size_limit():
         procedure_for(study.analysis(glm("score", "a/factor:b/factor")))
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("formula", ["score ~ age * sex", "ill ~ age + arm", "visits ~ age", "Surv(stop, dead) ~ age"])
 def test_false_sums_end_the_query_without_a_crash(formula):
     study, random = Study(ROWS), np.random.RandomState(0)

@@ -153,7 +153,7 @@ SEPARATED = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("name", SEPARATED)
 def test_separation_names_the_term(name):
     formula, options, changes = SEPARATED[name]
@@ -166,7 +166,7 @@ def test_separation_names_the_term(name):
     assert all(render(report, suffix) for suffix in ("html", "svg", "csv", "xlsx", "json"))
 
 
-@pytest.mark.long
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("name", "expected"),
     [
@@ -233,8 +233,8 @@ def test_site_without_rows_contributes_nothing():
         assert_matches(study.fit(**case["model"]), case["r"])
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("outcome", ["y", pytest.param("Surv(t, y)", marks=pytest.mark.long)])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize("outcome", ["y", pytest.param("Surv(t, y)", marks=pytest.mark.tier("release"))])
 def test_memory_is_less_than_the_design_matrix(outcome):
     random, rows = np.random.RandomState(0), 60_000
     study = Study(

@@ -123,7 +123,7 @@ def test_check_unpacks_no_rows_and_leaves_nothing(north, monkeypatch):
     assert {path.exists() for path in unpacked} == {False}
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_drill_and_its_copy_neither_dial_nor_sign_nor_write_outside(north, tmp_path, tmp_path_factory, monkeypatch):
     north.add_data("cold", place=str(tmp_path / "cold"))
     north.write("data/rows.csv", b"rows")

@@ -110,7 +110,7 @@ def test_classes_are_lagged_only_in_a_forecast(draft, classes):
     assert "y" in sources(draft(columns, group="unit", time="t", horizon=2)[0])
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_wide_table_has_history_for_the_most_correlated_columns(draft):
     random, columns = np.random.default_rng(1), log(range(20), 5)
     columns |= {f"x{number}": random.normal(size=100) for number in range(110)}

@@ -14,9 +14,9 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
 from node.learning.spec.job import JobSpec
-from tests.tools.variants import long
+from tests.tools.variants import in_release
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.tier("ci")
 
 
 def write(folder, **columns):
@@ -51,8 +51,8 @@ def test_a_draft_learns_from_the_weekday_and_hour_of_a_time(tmp_path):
         draft_from_rows(path, "at")
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("rows", [150, long(400)])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("rows", [150, in_release(400)])
 def test_a_draft_trains_on_hundreds_of_correlated_columns(tmp_path, rows):
     rng = np.random.default_rng(0)
     level = rng.normal(size=rows)

@@ -73,7 +73,7 @@ def test_the_commented_weights_are_valid(tmp_path, labels, setting):
     assert setting in recipe_of(text).model.model_fields_set
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(("name", "listed"), [("s{}", 255), ("a very long name " * 5 + "{}", 127)])
 def test_a_column_with_many_categories_lists_the_most_common_that_fit(tmp_path, name, listed):
     stores = [name.format(number) for number in range(300) for _ in range(10 + (number >= 300 - listed))]

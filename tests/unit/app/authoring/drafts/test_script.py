@@ -108,7 +108,7 @@ def test_a_hidden_file_is_refused_with_the_rule_that_it_breaks(tmp_path):
         draft_script(tmp_path / "train.py", tmp_path / "job.toml", tmp_path / "rows", files=[tmp_path / ".root"])
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_the_draft_has_no_placeholders_and_cannot_be_private(tmp_path):
     write(tmp_path, {"train.py": f"{MODEL}next(lepton.rounds(model, examples=9, default=4))", "rows.txt": "1"})
     out = tmp_path / "job.toml"
@@ -126,9 +126,9 @@ def test_the_draft_has_no_placeholders_and_cannot_be_private(tmp_path):
 @pytest.mark.parametrize(
     ("code", "message"),
     [
-        pytest.param("", "ended before its loop began", marks=pytest.mark.slow),
-        pytest.param("sys.exit(3)", "exited with status 3 before its loop", marks=pytest.mark.long),
-        pytest.param("open('rows.txt')", r"train.py, line 3\)\. .*lepton.data_path\(\)", marks=pytest.mark.slow),
+        pytest.param("", "ended before its loop began", marks=pytest.mark.tier("ci")),
+        pytest.param("sys.exit(3)", "exited with status 3 before its loop", marks=pytest.mark.tier("release")),
+        pytest.param("open('rows.txt')", r"train.py, line 3\)\. .*lepton.data_path\(\)", marks=pytest.mark.tier("ci")),
     ],
 )
 def test_a_script_that_never_reaches_its_loop_is_not_drafted(code, message, tmp_path):
@@ -170,7 +170,7 @@ def test_code_given_as_a_file_must_not_bring_the_data_along(tmp_path):
         opened_code(folder / "train.py", [], [folder / "more"], folder / "more/rows.txt")
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_code_that_is_run_with_exec_is_sent_and_an_edit_is_reported(tmp_path, monkeypatch):
     script = f"{MODEL}exec(open('configurator.py').read())\nfor _ in lepton.rounds(model, examples=rows + more): pass"
     configurator = "exec(open(sys.argv[1]).read())\nexec(open('other' + '.py').read())"
@@ -198,7 +198,7 @@ def test_code_that_is_run_with_exec_is_sent_and_an_edit_is_reported(tmp_path, mo
     assert JobSpec.parse(terms.recipe).recipe.model.config["script_version"] == 2
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 def test_a_draft_that_removes_data_parallel_is_refused_before_protocol_6(tmp_path):
     script = f"{MODEL}for _ in lepton.rounds(torch.nn.DataParallel(model), examples=9): pass"
     folder = write(tmp_path / "project", {"train.py": script, "rows.txt": "1"})

@@ -56,10 +56,13 @@ def test_an_update_that_16_bits_would_drown_keeps_its_full_width(rest, settings)
     assert ("does not have bits = 16" in drafted.note) == ("bits" not in settings)
 
 
-@pytest.mark.slow
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("change", "limit"),
-    [("0.003", 0.125), *(pytest.param(change, 4, marks=pytest.mark.long) for change in ("1 / 0", "torch.nan"))],
+    [
+        ("0.003", 0.125),
+        *(pytest.param(change, 4, marks=pytest.mark.tier("release")) for change in ("1 / 0", "torch.nan")),
+    ],
 )
 def test_a_trial_round_chooses_max_update_and_leaves_the_initial_model_untrained(tmp_path, change, limit):
     (script := tmp_path / "train.py").write_text(SCRIPT.format(change=change))
