@@ -12,9 +12,10 @@ from hypothesis import HealthCheck, settings
 from node.base.collector import permanent_imports
 from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import FORK_SCRIPTS_VARIABLE, FORK_TASKS_VARIABLE, LAUNCHER
-from tests.tools.suites import durations
-from tests.tools.suites.failures import FailurePrinter
-from tests.tools.suites.table import OWNERS, is_unit_test, owner_of
+from tests.tools.suites import selection
+from tests.tools.suites.durations import file_of
+from tests.tools.suites.table import OWNERS, owner_of
+from tests.tools.suites.tiers import RELEASE
 
 # The pytest processes share the cores, and OpenMP's threads spin while they wait for each other.
 os.environ.setdefault("OMP_NUM_THREADS", "1")
@@ -31,28 +32,13 @@ if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
 
 DEVICES = ("cuda", "mps")
 
-# These need their suite's environment. Pytest still collects them when they are named.
+# These need their setup. Pytest still collects them when they are named.
 collect_ignore = [str(ROOT / path) for path in OWNERS]
 
 
-def pytest_addoption(parser):
+def pytest_addoption(parser, pluginmanager):
     parser.addoption("--device", choices=DEVICES, help="run the tests on a simulated GPU, except those marked cpu_only")
-    parser.addoption("--long", action="store_true", help="run the tests marked long, instead of the others")
-    parser.addoption(
-        "--durations-of", metavar="SUITE", help="the section of tests/durations.json that orders the files"
-    )
-    parser.addoption("--record-durations", action="store_true", help="replace that section with this run's durations")
-
-
-def pytest_configure(config):
-    if hasattr(config, "workerinput"):
-        return
-    config.pluginmanager.register(FailurePrinter(config))
-    if config.getoption("record_durations"):
-        suite = config.getoption("durations_of")
-        if suite is None:
-            raise pytest.UsageError("--record-durations needs a whole suite: use scripts/test without selecting tests")
-        config.pluginmanager.register(durations.Recorder(suite))
+    pluginmanager.register(selection)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -64,29 +50,9 @@ def pytest_collection():
         return (yield)
 
 
-def pytest_itemcollected(item):
-    if is_unit_test(durations.file_of(item.nodeid)) and item.get_closest_marker("slow") is None:
-        item.add_marker("smoke")
-
-
-def pytest_collection_modifyitems(config, items):
-    selected, deselected = [], []
-    for item in items:
-        is_long = item.get_closest_marker("long") is not None
-        (selected if is_long == config.getoption("long") else deselected).append(item)
-    config.hook.pytest_deselected(items=deselected)
-    items[:] = selected
-    if hasattr(config, "workerinput"):
-        # The workers take files in this order. A long file at the end would leave the other cores idle.
-        files = {durations.file_of(item.nodeid) for item in items}
-        seconds = durations.estimate(files, config.getoption("durations_of"))
-        items.sort(key=lambda item: -seconds[durations.file_of(item.nodeid)])
-
-
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
-    owner = owner_of(durations.file_of(item.nodeid))
-    may_fork = owner is None or owner.forks
+    may_fork = owner_of(file_of(item.nodeid)).forks
     LAUNCHER.is_enabled = sys.platform == "linux" and may_fork and item.get_closest_marker("real_exec") is None
 
 
@@ -123,16 +89,16 @@ def postgres(postgres_server):
 
 
 @pytest.fixture
-def forked_tasks(monkeypatch, pytestconfig):
-    """Task processes that need no sandbox are forked too, except with `--long`."""
-    if not pytestconfig.getoption("long"):
+def forked_tasks(monkeypatch, request):
+    """Task processes that need no sandbox are forked too, except in the release tier."""
+    if selection.tier_of(request.node) != RELEASE:
         monkeypatch.setenv(FORK_TASKS_VARIABLE, "1")
 
 
 @pytest.fixture
-def forked_programs(monkeypatch, pytestconfig, path_without_bubblewrap, forked_tasks):
-    """Hides bubblewrap, so that members with `unconfined = true` fork every program, except with `--long`."""
-    if not pytestconfig.getoption("long"):
+def forked_programs(monkeypatch, request, path_without_bubblewrap, forked_tasks):
+    """Hides bubblewrap, so that members with `unconfined = true` fork programs, except in the release tier."""
+    if selection.tier_of(request.node) != RELEASE:
         monkeypatch.setenv("PATH", str(path_without_bubblewrap))
         monkeypatch.setenv(FORK_SCRIPTS_VARIABLE, "1")
 

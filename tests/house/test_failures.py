@@ -98,7 +98,7 @@ FAILURES: dict[str, tuple[str, ...]] = {
     "two writing connections corrupt SQLite's log when it is reset (before 3.51.3)": (
         "unit/edge/storage/test_sqlite.py::test_one_connection_writes_beside_readers_that_each_keep_their_moment",
         "unit/edge/storage/test_sqlite.py::test_a_crash_at_any_instant_leaves_whole_blocks",
-        "power/test_ledger.py::test_no_acknowledged_block_is_lost",
+        "simulation/power/test_ledger.py::test_no_acknowledged_block_is_lost",
     ),
 }
 

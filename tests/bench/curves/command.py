@@ -16,8 +16,8 @@ from node.base.errors import EXPLAINED
 from node.learning.data.table import read_table
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE
-from tests.bench.scenarios import classifier_scenarios
 from tests.bench.curves.drawing import Curve, draw
+from tests.bench.scenarios import classifier_scenarios
 
 DESCRIPTION = """\
 Runs the scenarios of `lepton spawn`, and draws their learning curves for the manual.

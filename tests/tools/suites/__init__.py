@@ -1,1 +1,1 @@
-"""`scripts/test`: the table of suites, what each needs before pytest starts, and the order of their files."""
+"""`scripts/test`: the tiers and their budgets, and what the tests of outside programs need before pytest starts."""

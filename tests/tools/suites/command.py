@@ -4,87 +4,162 @@ import argparse
 import compileall
 import os
 import shlex
+import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import NoReturn
+
+import pytest
 
 from node.base.machine import usable_cores
 from tests.tools import ROOT
-from tests.tools.suites.table import ORDINARY, SUITES, UNIT_FOLDERS, Suite, owner_of
+from tests.tools.suites.environments import BUILD
+from tests.tools.suites.table import PLAIN, SETUPS, Setup, owner_of
+from tests.tools.suites.tiers import CI, QUICK, RELEASE, TIERS, up_to
 
-RELEASE = "release"
 WORKERS_MAX = 16
 """Each worker collects all tests and has its own fork server, and the longest file limits the gain."""
-_SELECTING = ("-k", "-m", "--long", "--lf", "--last-failed")
+PROGRESS = BUILD / "release-progress"
+"""For each setup, the tests that have passed in the last run of the whole release tier."""
+_FILTERS = ("-k", "-m", "--lf", "--last-failed")
 _NEEDING_TERMINAL = {"-s", "--pdb", "--trace"}
+_EARLIER_SUITES = {
+    "default": f"--suite {QUICK}",
+    "extended": f"--suite {CI} --skip-earlier --with {PLAIN.name}",
+    "long": "--long",
+    "integrations-long": "--long --with integrations",
+    "r-long": "--long --with r",
+    **{name: f"--with {name}" for name in SETUPS},
+}
+"""Other names that `--suite` accepts, and the options that they stand for."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What a command line asks for. Each setup is one run of pytest."""
+
+    tiers: tuple[str, ...]
+    setups: tuple[Setup, ...]
+    arguments: tuple[str, ...]
+    """The user's arguments for pytest."""
+    resumes: bool = False
+
+    @property
+    def is_whole_release(self) -> bool:
+        return RELEASE in self.tiers and len(self.setups) > 1 and not _selects_tests(self.arguments)
 
 
 def main(description: str) -> NoReturn:
-    """Replace this process with pytest, or run all suites."""
+    """Replace this process with pytest, or run this script once for each setup."""
     os.chdir(ROOT)
-    options, arguments = _parser(description).parse_known_args()
-    if options.quick:
-        arguments = ["-m", "not slow", *UNIT_FOLDERS, *arguments]
-    if options.suite == RELEASE:
-        sys.exit(_run_all(arguments))
-    suite = SUITES.get(options.suite) or implied_suite(arguments)
+    plan = parse(sys.argv[1:], description)
+    if len(plan.setups) > 1:
+        sys.exit(_run_each_setup(plan))
+    (setup,) = plan.setups
     try:
-        command = suite.prepare()
+        command = setup.prepare()
     except subprocess.CalledProcessError as error:
         sys.exit(f"{shlex.join(map(str, error.cmd))} failed; see above. Correct the cause, then run this again.")
-    # Tests start hundreds of processes. If Python is told to keep no bytecode, each would compile the sources anew.
+    # Tests start hundreds of processes. If Python is told to keep no bytecode, each would compile the sources again.
     for folder in ("lepton", "node", "tests/tools"):
-        compileall.compile_dir(folder, quiet=2)
-    os.execvp(command[0], [*command, *pytest_arguments(suite, arguments, usable_cores())])
+        compileall.compile_dir(folder, quiet=2, workers=0)
+    os.execvp(command[0], [*command, *pytest_arguments(setup, plan.tiers, plan.arguments, usable_cores())])
 
 
-def implied_suite(arguments: Sequence[str]) -> Suite:
-    """The suite for a command line that names none."""
-    if not _selects_tests(arguments):
-        return SUITES["default"]
-    owners = {owner for path in _test_paths(arguments) if (owner := owner_of(path))}
-    if len(owners) > 1:
-        names = ", ".join(sorted(owner.name for owner in owners))
-        sys.exit(f"These tests belong to different suites ({names}). Run each suite's tests separately.")
-    return owners.pop() if owners else ORDINARY
+def parse(words: Sequence[str], description: str = "") -> Plan:
+    """The plan for a command line."""
+    parser = _parser(description)
+    options, arguments = parser.parse_known_args(words)
+    if options.suite in _EARLIER_SUITES:
+        meaning = _EARLIER_SUITES[options.suite].split()
+        options.suite = None
+        parser.parse_args(meaning, options)
+
+    setups = _chosen_setups(options, arguments)
+    if options.long:
+        tiers = (RELEASE,)
+    elif options.suite:
+        tiers = up_to(options.suite)
+    elif options.setup or _selects_tests(arguments):
+        tiers = up_to(setups[0].tier if setups[0].tier != QUICK else CI)
+    else:
+        tiers = (QUICK,)
+    if options.skip_earlier:
+        tiers = tiers[-1:]
+
+    plan = Plan(tiers, setups, tuple(arguments), options.resume)
+    if plan.resumes and not plan.is_whole_release:
+        parser.error(f"--resume continues a run of --suite {RELEASE} without a selection")
+    return plan
 
 
-def pytest_arguments(suite: Suite, arguments: Sequence[str], cores: int) -> list[str]:
-    """The suite's arguments, followed by the user's, which therefore take precedence."""
+def pytest_arguments(setup: Setup, tiers: Sequence[str], arguments: Sequence[str], cores: int) -> list[str]:
+    """The setup's arguments, followed by the user's, which therefore take precedence."""
     paths = _test_paths(arguments)
-    is_one_file = len(paths) == 1 and paths[0].endswith(".py")
-    workers = 0
-    if suite.is_parallel and not is_one_file and _NEEDING_TERMINAL.isdisjoint(arguments):
-        # Tests also wait for timers and the disk. The extra worker uses that time.
-        workers = min(cores + 1, WORKERS_MAX)
-    words = ["-q", f"--numprocesses={workers}", "--dist=loadfile", "--no-loadscope-reorder", *suite.options]
-    if not _selects_tests(arguments):
-        words.append(f"--durations-of={suite.name}")
+    words = [
+        "-q",
+        f"--numprocesses={_workers(setup, arguments, cores)}",
+        "--dist=loadfile",
+        "--no-loadscope-reorder",
+        f"--setup={setup.name}",
+        f"--tiers={','.join(setup.repeated_tiers or tiers)}",
+        *setup.options,
+    ]
     if not paths:
-        for pattern in (*suite.owns, *suite.shares):
+        for pattern in (*setup.owns, *setup.repeats):
             words += sorted(str(path.relative_to(ROOT)) for path in ROOT.glob(pattern))
     return [*words, *arguments]
 
 
+def _workers(setup: Setup, arguments: Sequence[str], cores: int) -> int:
+    paths = _test_paths(arguments)
+    is_one_file = len(paths) == 1 and paths[0].endswith(".py")
+    if setup.is_parallel and not is_one_file and _NEEDING_TERMINAL.isdisjoint(arguments):
+        # Tests also wait for timers and the disk. The extra worker uses that time.
+        return min(cores + 1, WORKERS_MAX)
+    if "--record-durations" in arguments:
+        return 1
+    return 0
+
+
+def _chosen_setups(options: argparse.Namespace, arguments: Sequence[str]) -> tuple[Setup, ...]:
+    if options.setup:
+        return (SETUPS[options.setup],)
+    if paths := _test_paths(arguments):
+        owners = {owner_of(path) for path in paths} - {PLAIN}
+        if len(owners) > 1:
+            names = ", ".join(sorted(owner.name for owner in owners))
+            sys.exit(f"These tests need different setups ({names}). Run the tests of each separately.")
+        return tuple(owners) or (PLAIN,)
+    if options.suite and not options.long:
+        return tuple(setup for setup in SETUPS.values() if setup.tier in up_to(options.suite))
+    return (PLAIN,)
+
+
 def _parser(description: str) -> argparse.ArgumentParser:
-    summaries = {suite.name: suite.summary for suite in SUITES.values()}
-    summaries[RELEASE] = "all of the above, one after the other"
+    lines = [f"  {setup.name:<14}{setup.tier:<9}{setup.summary}" for setup in SETUPS.values()]
     parser = argparse.ArgumentParser(
         prog="scripts/test",
         description=description,
-        epilog="suites:\n" + "\n".join(f"  {name:<19}{summary}" for name, summary in summaries.items()),
+        epilog="\n".join(["names for --with, and the first tier that includes each:", *lines]),
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
-    selection = parser.add_mutually_exclusive_group()
-    selection.add_argument("--suite", choices=summaries, metavar="NAME", help="run this suite")
-    selection.add_argument("--quick", action="store_true", help="run the unit tests that are not marked slow")
+    add = parser.add_argument
+    add("--suite", choices=[*TIERS, *_EARLIER_SUITES], metavar="TIER", help=f"one of {', '.join(TIERS)}")
+    add("--with", dest="setup", choices=SETUPS, metavar="NAME", help="run only the tests that need this program")
+    add("--skip-earlier", action="store_true", help="leave out the tests of the earlier tiers")
+    add("--resume", action="store_true", help="leave out what passed in the last run of the release tier")
+    add("--quick", dest="suite", action="store_const", const=QUICK, help=argparse.SUPPRESS)
+    add("--long", action="store_true", help=argparse.SUPPRESS)
     return parser
 
 
 def _selects_tests(arguments: Sequence[str]) -> bool:
-    return bool(_test_paths(arguments)) or any(argument.startswith(_SELECTING) for argument in arguments)
+    return bool(_test_paths(arguments)) or any(argument.startswith(_FILTERS) for argument in arguments)
 
 
 def _test_paths(arguments: Sequence[str]) -> list[str]:
@@ -99,13 +174,37 @@ def _test_paths(arguments: Sequence[str]) -> list[str]:
     return sorted(paths)
 
 
-def _run_all(arguments: Sequence[str]) -> str | None:
-    """Run every suite, also after a failure. Returns an error message if any failed."""
+def _run_each_setup(plan: Plan) -> str | None:
+    """Run every setup, also after a failure. Returns an error message if any failed."""
+    if plan.is_whole_release and not plan.resumes:
+        shutil.rmtree(PROGRESS, ignore_errors=True)
     failed = []
-    for name in SUITES:
-        print(f"=== scripts/test --suite {name}", flush=True)
-        if subprocess.call([sys.executable, "scripts/test", "--suite", name, *arguments]) != 0:
-            failed.append(name)
+    codes = set()
+    for setup in plan.setups:
+        words = ["--suite", plan.tiers[-1], "--with", setup.name]
+        if len(plan.tiers) == 1:
+            words.append("--skip-earlier")
+        print(f"=== scripts/test {shlex.join(words)}", flush=True)
+        if plan.is_whole_release:
+            words.append(f"--progress={PROGRESS / setup.name}")
+        started = time.monotonic()
+        try:
+            code = subprocess.call([sys.executable, "scripts/test", *words, *plan.arguments])
+        except KeyboardInterrupt:
+            return _advice(plan, "Interrupted.")
+        print(f"=== {setup.name}: {time.monotonic() - started:.0f} s", flush=True)
+        codes.add(code)
+        # A filter, or an earlier run, may leave a setup without tests.
+        if code not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
+            failed.append(setup.name)
     if failed:
-        return f"These suites failed or could not start: {', '.join(failed)}. Repeat one with --suite NAME."
+        return _advice(plan, f"These failed or could not start: {', '.join(failed)}. Repeat one with --with NAME.")
+    if pytest.ExitCode.OK not in codes and not plan.resumes:
+        return "No test was selected."
     return None
+
+
+def _advice(plan: Plan, message: str) -> str:
+    if plan.is_whole_release:
+        return f"{message} To run only the tests that have not passed, add --resume."
+    return message

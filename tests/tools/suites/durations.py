@@ -1,55 +1,73 @@
-"""The table of how many seconds each test file takes in each suite. It affects only the order of the files."""
+"""The record of each test file's CPU time, and the budgets that it must fit.
+
+The record has a section for each tier, and one for each setup that repeats other tests. Its seconds are those of the
+slow machine for which the budgets are set, whichever machine measured them. The longest files start first.
+"""
 
 import json
 from collections import defaultdict
-from collections.abc import Iterable
-from pathlib import Path
-from posixpath import dirname
-
-import pytest
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 
 from tests.tools import ROOT
+from tests.tools.suites.table import SETUPS, default_tier
+from tests.tools.suites.tiers import CI, QUICK, TIERS, tiers_of_file, up_to
 
-TABLE = ROOT / "tests" / "durations.json"
-UNKNOWN_FOLDER_S = 30.0
-"""High, because starting a short file early costs nothing, and starting a long one late does."""
+RECORD = ROOT / "tests" / "durations.json"
+CORES = 2
 
-
-class Recorder:
-    """A pytest plugin that replaces a suite's section of the table, unless the run stops early."""
-
-    def __init__(self, suite: str, table: Path = TABLE) -> None:
-        self._suite = suite
-        self._table = table
-        self._seconds: dict[str, float] = defaultdict(float)
-        self._tests: set[str] = set()
-
-    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        self._seconds[file_of(report.nodeid)] += report.duration
-        self._tests.add(report.nodeid)
-
-    def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        if not self._tests or len(self._tests) < session.testscollected:
-            return
-        sections = json.loads(self._table.read_text())
-        sections[self._suite] = {file: round(seconds) for file, seconds in self._seconds.items()}
-        # Another stage may be reading the table.
-        draft = self._table.with_suffix(f".{self._suite}")
-        draft.write_text(json.dumps(sections, indent=1, sort_keys=True) + "\n")
-        draft.replace(self._table)
+Record = dict[str, dict[str, float]]
+"""CPU seconds, by section and file."""
 
 
-def estimate(files: Iterable[str], suite: str | None, table: Path = TABLE) -> dict[str, float]:
-    """The seconds of each file in a suite. A file without an entry gets the mean of its folder."""
-    recorded = _recorded(suite, table)
-    by_folder = defaultdict(list)
-    for file, seconds in recorded.items():
-        by_folder[dirname(file)].append(seconds)
-    estimates = {}
-    for file in files:
-        neighbours = by_folder.get(dirname(file), [UNKNOWN_FOLDER_S])
-        estimates[file] = recorded.get(file, sum(neighbours) / len(neighbours))
-    return estimates
+@dataclass(frozen=True, slots=True)
+class Budget:
+    """How long a tier may take on two slow cores, including the earlier tiers."""
+
+    total_minutes: float
+    overhead_minutes: float
+    """What the record doesn't show: collection and idle cores, and in CI also installation and `scripts/check`."""
+
+
+BUDGETS = {QUICK: Budget(total_minutes=5, overhead_minutes=1.5), CI: Budget(total_minutes=60, overhead_minutes=14)}
+
+
+def read() -> Record:
+    """The record, without the entries of files that are gone or have left the section's tier."""
+    record = json.loads(RECORD.read_text())
+    return {
+        section: {file: cpu_s for file, cpu_s in entries.items() if _is_current(section, file)}
+        for section, entries in record.items()
+    }
+
+
+def update(sections: Iterable[str], measured: Mapping[tuple[str, str], float]) -> None:
+    """Replace what these sections say about the measured files. The keys are pairs of section and file."""
+    record = defaultdict(dict, read())
+    for section in sections:
+        for _, file in measured:
+            record[section].pop(file, None)
+    for (section, file), cpu_s in measured.items():
+        record[section][file] = round(cpu_s, 1)
+    RECORD.write_text(json.dumps(record, indent=1, sort_keys=True) + "\n")
+
+
+def seconds_by_file(sections: Iterable[str]) -> dict[str, float]:
+    """Each file's total in these sections."""
+    record = json.loads(RECORD.read_text())
+    totals: dict[str, float] = defaultdict(float)
+    for section in sections:
+        for file, cpu_s in record.get(section, {}).items():
+            totals[file] += cpu_s
+    return dict(totals)
+
+
+def expected_minutes(tier: str, record: Record) -> float:
+    """How long a run of a tier takes on two slow cores, according to the record."""
+    tiers = up_to(tier)
+    repeats = [setup.name for setup in SETUPS.values() if setup.repeats and setup.tier in tiers]
+    cpu_s = sum(sum(record.get(section, {}).values()) for section in (*tiers, *repeats))
+    return BUDGETS[tier].overhead_minutes + cpu_s / CORES / 60
 
 
 def file_of(test_id: str) -> str:
@@ -57,13 +75,7 @@ def file_of(test_id: str) -> str:
     return test_id.partition("::")[0]
 
 
-def _recorded(suite: str | None, table: Path) -> dict[str, float]:
-    """The suite's section, or without one, each file's total in all sections."""
-    sections = json.loads(table.read_text())
-    if suite in sections:
-        return sections[suite]
-    totals: dict[str, float] = defaultdict(float)
-    for section in sections.values():
-        for file, seconds in section.items():
-            totals[file] += seconds
-    return totals
+def _is_current(section: str, file: str) -> bool:
+    if not (ROOT / file).exists():
+        return False
+    return section not in TIERS or section in tiers_of_file(ROOT / file, default_tier(file))
