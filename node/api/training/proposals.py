@@ -1,6 +1,26 @@
-"""The two halves of a remote job proposal: `prepare` on the proposer's machine, and `accept` at the member.
+"""Proposes a training job: turns a job file into one transaction of the `training` contract.
 
-Only `prepare` reads the proposer's files and runs its code. `accept` treats the result as hostile.
+`lepton job propose` calls `Jobs.propose`, which reads the file and takes three steps:
+
+1. `for_network` resolves the job for this network's members and protocol version, and checks that they support it.
+2. `ready_to_propose` builds a program's initial model, and stages the files that the participants will fetch.
+3. `publish` has the daemon sign and submit the transaction, whose id becomes the job's id.
+
+A remote proposal has two halves instead: `prepare` on the proposer's machine, and `accept` at the member. Only
+`prepare` reads the proposer's files and runs its code. `accept` treats the result as hostile.
+
+Rules:
+
+- The terms are on the ledger permanently, where all members can read them. Of a program's initial model and extra
+  files, the ledger has only names and digests.
+- A proposal gives access to no data. Each participant approves the job with a salted fingerprint of its data and its
+  number of training rows, which determines its weight. The last approval opens round 0, in which the participants
+  agree on the preprocessing and the initial model. Training starts in round 1.
+- The proposer does not coordinate the rounds, and need not be a participant. Once the others have its staged files,
+  the job needs it only as much as any other member.
+
+If a check fails or the contract rejects the transaction, no job exists, and at most the staged files and the program's
+allowlist entry remain at this member. Once the transaction is in a block, the job no longer depends on the command.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -47,16 +67,23 @@ def prepare(
     """Make a job file self-contained. `root` need not be a member's folder. Blocking. Raises `ExplainedError`."""
     document = read_job_file(file)
     JobFile.read(file, document, **overrides).check(file)
-    document |= {name: value for name, value in overrides.items() if value not in (None, (), [])}
+    for name, value in overrides.items():
+        if value not in (None, (), []):
+            document[name] = value
     document["recipe"] = with_program(file, document["recipe"])
     # The server may have release 0.5.0, which rejects the key.
-    if protocol < POOLING_SINCE and document.pop("pooled_metrics", None):
-        say(upgrade_note())
-    spec = JobSpec.parse(JobFile.read(file, document).terms(file).recipe)
-    if (program := spec.program) is None:
+    if protocol < POOLING_SINCE:
+        pooled_metrics = document.pop("pooled_metrics", None)
+        if pooled_metrics:
+            say(upgrade_note())
+    terms = JobFile.read(file, document).terms(file)
+    spec = JobSpec.parse(terms.recipe)
+    program = spec.program
+    if program is None:
         return Prepared(document)
-    shared = {program.files[name]: file.parent / name for name in program.shared}
-    return Prepared(document, build_start(spec.encoded, root, file.parent, protocol, environment), [*shared.values()])
+    shared_by_digest = {program.files[name]: file.parent / name for name in program.shared}
+    start = build_start(spec.encoded, root, file.parent, protocol, environment)
+    return Prepared(document, start, list(shared_by_digest.values()))
 
 
 async def accept(session: Session, document: Mapping[str, Any], start: Path | None, files: Sequence[Path]) -> Outcome:
@@ -64,28 +91,33 @@ async def accept(session: Session, document: Mapping[str, Any], start: Path | No
     match document:
         case {"recipe": {"model": {"file": _}}}:
             raise JobFileError("a remote proposal cannot name a file on the server; include the program's `source`")
-    job = await run_in_thread(lambda: JobFile.read(_UPLOADED, check_document(_UPLOADED, document), session.say))
+    checked = await run_in_thread(lambda: check_document(_UPLOADED, document))
+    job = await run_in_thread(lambda: JobFile.read(_UPLOADED, checked, session.say))
     proposal, protocol = await for_network(session, job, _UPLOADED)
     start_file, shared = await run_in_thread(lambda: check_uploads(proposal.terms.recipe, start, files))
-    if (program := JobSpec.parse(proposal.terms.recipe).program) is None:
+    program = JobSpec.parse(proposal.terms.recipe).program
+    if program is None:
         return await publish(session, proposal, protocol)
-    ready = replace(proposal, terms=await run_in_thread(lambda: for_ledger(proposal.terms, start_file, protocol)))
+    terms = await run_in_thread(lambda: for_ledger(proposal.terms, start_file, protocol))
+    ready = replace(proposal, terms=terms)
     return await publish(session, ready, protocol, lambda: stage(Folder(session.folder), program, start_file, shared))
 
 
 async def for_network(session: Session, job: JobFile, file: Path) -> tuple[JobProposal, int]:
     """The job's proposal to this network, and the network's protocol version."""
-    protocol = (await session.client.status())["protocol"]
+    status = await session.client.status()
+    protocol = status["protocol"]
     members = await session.require_members(job.participants)
     proposal = await run_in_thread(lambda: job.proposal(file, len(members), protocol))
+    spec = await run_in_thread(lambda: JobSpec.parse(proposal.terms.recipe))
     if not job.accept_header:
-        columns = JobSpec.parse(proposal.terms.recipe).recipe.columns
-        levels = {column.name: getattr(column, "categories", ()) for column in columns}
+        levels = {column.name: getattr(column, "categories", ()) for column in spec.recipe.columns}
         await run_in_thread(lambda: check_declared_names(session, levels))
-    if protocol < PROPOSE_JOB_SINCE and JobSpec.parse(proposal.terms.recipe).recipe.reproducible:
+    if protocol < PROPOSE_JOB_SINCE and spec.recipe.reproducible:
         session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
-    await run_in_thread(lambda: require_protocol(JobSpec.parse(proposal.terms.recipe), protocol))
-    if note := await run_in_thread(lambda: compatibility_note(JobSpec.parse(proposal.terms.recipe), protocol)):
+    await run_in_thread(lambda: require_protocol(spec, protocol))
+    note = await run_in_thread(lambda: compatibility_note(spec, protocol))
+    if note:
         session.say(note)
     return proposal, protocol
 
@@ -97,10 +129,13 @@ async def publish(
     spec = JobSpec.parse(proposal.terms.recipe)
     if spec.program is not None and not spec.recipe.follows_pytorch:
         session.say(OLDER_TRAINING_NOTE)
-    call = proposal.call(protocol)
-    # A job that names no participants is for all voting members.
-    parties: tuple[str, ...] = proposal.terms.participants or tuple(await session.require_members(()))
+    method, payload = proposal.call(protocol)
+    parties: tuple[str, ...] = proposal.terms.participants
+    if not parties:
+        # A job that names no participants is for all voting members.
+        parties = tuple(await session.require_members(()))
     confirm_about(session, texts_of(proposal.options.about), parties)
     await run_in_thread(store)
-    outcome = await session.send("training", *call)
-    return replace(outcome, notes=(*proposal.notes, *outcome.notes, *session.readers_notes(parties)))
+    outcome = await session.send("training", method, payload)
+    notes = (*proposal.notes, *outcome.notes, *session.readers_notes(parties))
+    return replace(outcome, notes=notes)

@@ -1,30 +1,11 @@
-"""The state machine of one member in one round.
+"""The state machine of one member in one round. `round_plan` says what each phase requires, and this adds the timers.
 
-The ledger decides the phase. In each phase, this member does the following:
+After every input, the machine starts or cancels work to match the plan, and submits the reports that are due.
 
-- `COMMITTING`: train locally and commit to the update. In round 0, commit to data statistics instead.
-- `PREPARING` (round 0 only): fetch all statistics, derive the preprocessing and the initial model, and report them.
-- `REDUCING` (reduce-scatter): fetch its range of every update, sum it, and report the sum's Merkle root. As a backup
-  reducer, also keep a copy of the reducer's own leaves. In a secure job, also store its shares from every candidate.
-- `CLOSING` (all-gather): fetch the other sums, unmask them in a secure job, compute the new model, and report its
-  digest.
-- `CLOSED`: finish computing the model if the others were faster.
-
-Rules:
-
-- A member that shows no progress for one deadline is reported `late`. Deadlines restart with each phase and attempt.
-- A member whose committed data cannot be fetched is reported `missing`.
-- If local training fails, this member reports itself late, so that the others need not wait.
-- If it has lost its committed update or may no longer send it, it reports itself late too, and never makes a second.
-- A backup reducer recomputes a sum that cannot be fetched, from the same contributors.
-- Training for the next round starts once this member has the new model, even if the current round is still closing.
-  The model is reported only once it is synced to disk.
+- The deadlines for `late` reports restart with each phase and attempt.
 - Transactions are resubmitted with exponential backoff until they appear on the ledger.
-- In an exact job, nobody is reported late or missing. A member that cannot contribute leaves, which ends the job.
 
-After every input, `round_plan` derives the required work from the ledger and the completed work, and the machine starts
-or cancels work to match. It therefore needs no journal to resume after a restart, and tolerates missed blocks. It
-handles only ids and digests; `node.engine.training` moves the data.
+It handles only ids and digests; `node.engine.training` moves the data.
 """
 
 from dataclasses import dataclass

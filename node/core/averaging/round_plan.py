@@ -1,4 +1,42 @@
-"""What the current phase of a round requires of one member: work items, and transactions that report their outcomes."""
+"""What the current phase of a round requires of one member: work items, and transactions that report their outcomes.
+
+The ledger decides the phase. After every input, `round` asks `RoundPlan.required` what is left to do, and starts or
+cancels work to match. The answer depends only on the ledger and on the state of this member's work. So a member needs
+no recovery log to resume after a restart, and it may miss blocks.
+
+- First, it checks whether it has already stored an update for this round (`CheckInput`).
+- `COMMITTING`: it trains and commits to its update (`Train`). In round 0, it commits to data statistics instead.
+- `PREPARING`: it fetches all statistics, derives the preprocessing and the initial model, and reports their digests.
+- `REDUCING`: it fetches its range of every update (`FetchLeaves`), sums it (`Reduce`) and reports the root. It reports
+  only once it also holds its backup copies and, in a secure job, its shares from every candidate (`FetchShares`). So
+  when the contributors become final, the survivors already have what they need to finish without any one of them.
+- `CLOSING`: it fetches the other sums (`FetchResult`), recovers the seeds of a secure job's masks (`Unmask`), computes
+  the new model (`MakeModel`) and reports its digest.
+- `CLOSED`: it finishes computing the model if the others were faster.
+
+A member trains on its new model before the round has closed, and its next commitment usually doubles as its report of
+that model. If the round closes with another model, the member discards that work and trains again. Likewise, it
+discards a sum when the candidates change, and a model when one of its sums is replaced.
+
+When another member fails:
+
+- If the phase waits for that member, `round` reports it `late` after a full deadline without data or a heartbeat. A
+  daemon whose worker hangs stops sending heartbeats. Once a quorum has finished, heartbeats extend the wait by at most
+  30 minutes, or ten times what the quorum took if that is longer.
+- If its committed leaves or shares cannot be fetched, or fail their proofs, it is reported `missing`.
+- If its final sum cannot be fetched, the backup reducer recomputes it. The reducer is reported `late` immediately if
+  the backup's root differs, and otherwise only if the sum is still unavailable after 30 minutes.
+
+When this member fails:
+
+- A restart discards its memory. It resumes with its stored update, and repeats the work that the ledger still needs.
+- If its training fails, it reports itself `late`, so that the others need not wait.
+- If it has lost its committed update, or its egress policy now forbids the update, it sits the round out. It reports
+  itself `late` if the phase waits for it. Once the contributors are final, a lost update still counts. For a forbidden
+  one, it serves no sum and reveals no shares, but the others may have enough.
+
+In an exact job, nobody is reported late or missing. A member that cannot contribute leaves, which ends the job.
+"""
 
 from collections.abc import Sequence
 from typing import assert_never
@@ -85,7 +123,8 @@ class RoundPlan:
 
     def required(self, view: LedgerView) -> tuple[list[Work], Calls]:
         """The work and the transactions that the current phase requires of this member."""
-        job, record = view.job, view.round
+        job = view.job
+        record = view.round
         self._forget_stale(record)
         if has_left(job, record, self._org):
             # The others serve it nothing of this round.
@@ -118,11 +157,13 @@ class RoundPlan:
 
     def _sitting_out(self, view: LedgerView) -> tuple[list[Work], Calls]:
         """Take part without this member's input. A second update would reuse masks, or spend privacy twice."""
-        job, record = view.job, view.round
+        job = view.job
+        record = view.round
         is_awaited = self._org in waited_for(record) and view.closing is None
-        late: Calls = [("late", Late(job.id, record.training_round, record.phase, record.attempt, self._org))]
         if record.phase is Phase.COMMITTING:
-            return [], late if is_awaited else []
+            if is_awaited:
+                return [], self._report_self_late(job, record)
+            return [], []
         if self._org not in record.candidates:
             return self._phase(view)
         if record.phase is Phase.PREPARING:
@@ -130,15 +171,20 @@ class RoundPlan:
             others: list[Work] = [FetchStatistics(owner) for owner in record.candidates if owner != self._org]
             return [FetchStatistics(self._org), *others], self._complaints(job, record, others)
         if is_awaited and record.phase is Phase.REDUCING:
-            return [], late
+            return [], self._report_self_late(job, record)
         if view.own is InputStatus.WITHHELD:
             return [], []
         # The others may have all that they need from this member. It cannot compute a sum, but can fetch them.
         works, calls = self._phase(view)
         return [work for work in works if not isinstance(work, Reduce)], calls
 
+    def _report_self_late(self, job: JobView, record: Record) -> Calls:
+        """One such report is enough to drop this member, so the others need not wait for the deadline."""
+        return [("late", Late(job.id, record.training_round, record.phase, record.attempt, self._org))]
+
     def _phase(self, view: LedgerView) -> tuple[list[Work], Calls]:
-        job, record = view.job, view.round
+        job = view.job
+        record = view.round
         match record.phase:
             case Phase.COMMITTING:
                 return self._committing(job, record, is_early=view.closing is not None)
@@ -176,9 +222,7 @@ class RoundPlan:
         if is_early and (work in self.failed or has_early_commit(self._org, job)):
             return [work], []
         if work in self.failed:
-            # Report this member itself as late, so that the others need not wait for the deadline.
-            payload = Late(job.id, record.training_round, record.phase, record.attempt, self._org)
-            return [work], [("late", payload)]
+            return [work], self._report_self_late(job, record)
         outcome = self.done.get(work)
         if not isinstance(outcome, TrainOutcome):
             return [work], []
@@ -190,7 +234,9 @@ class RoundPlan:
         fetches: list[Work] = [FetchStatistics(owner) for owner in record.candidates if owner != self._org]
         calls = self._complaints(job, record, fetches)
         prepare = Prepare(record.candidates)
-        works = fetches if any(work not in self.done for work in fetches) else [*fetches, prepare]
+        works = list(fetches)
+        if all(work in self.done for work in fetches):
+            works.append(prepare)
         if any(report.org == self._org for report in record.prepared):
             return works, calls
         outcome = self.done.get(prepare)
@@ -212,8 +258,8 @@ class RoundPlan:
         return [RunSums(job.checkpoint)], []
 
     def _reducing(self, job: JobView, record: Record) -> tuple[list[Work], Calls]:
-        mine = [range_ for range_ in record.ranges if range_.reducer == self._org]
-        if self._org not in record.candidates and not mine:
+        own_ranges = [range_ for range_ in record.ranges if range_.reducer == self._org]
+        if self._org not in record.candidates and not own_ranges:
             return [], []
         inputs: list[Work] = [*inputs_of(self._org, record.ranges, record.candidates)]
         if job.aggregation.secure:
@@ -222,21 +268,27 @@ class RoundPlan:
         if self._is_stuck(job, record, inputs):
             calls.append(("pass-on", PassOn(job.id, record.training_round, record.attempt)))
         # Also wait for the backup copies and the shares, so that the round survives the loss of any one member.
-        held = all(work in self.done for work in inputs)
-        sums: list[Work] = [Reduce(range_.start, range_.stop, record.candidates) for range_ in mine]
-        if held or job.aggregation.is_robust:
+        has_inputs = all(work in self.done for work in inputs)
+        if has_inputs or job.aggregation.is_robust:
             calls += self._reported_sums(job, record)
-        return [*inputs, *filter(self._summable, sums)], calls
+        sums = [Reduce(range_.start, range_.stop, record.candidates) for range_ in own_ranges]
+        ready_sums = [work for work in sums if self._summable(work)]
+        return [*inputs, *ready_sums], calls
 
     def _reported_sums(self, job: JobView, record: Record) -> Calls:
         """`reduced` for each sum that this member owes and has computed."""
         spans = list(by_span(record.ranges))
         calls: Calls = []
         for index, range_ in enumerate(record.ranges):
+            is_owed = range_.reducer == self._org and range_.root is None
             root = self.done.get(Reduce(range_.start, range_.stop, record.candidates))
-            if range_.reducer == self._org and range_.root is None and isinstance(root, bytes):
-                number = spans.index((range_.start, range_.stop)) if job.aggregation.is_robust else index
-                calls.append(("reduced", Reduced(job.id, record.training_round, record.attempt, number, Digest(root))))
+            if not is_owed or not isinstance(root, bytes):
+                continue
+            number = index
+            if job.aggregation.is_robust:
+                # Several signers have entries for the same leaves, and all report them under one number.
+                number = spans.index((range_.start, range_.stop))
+            calls.append(("reduced", Reduced(job.id, record.training_round, record.attempt, number, Digest(root))))
         return calls
 
     def _is_stuck(self, job: JobView, record: Record, inputs: list[Work]) -> bool:
@@ -246,30 +298,42 @@ class RoundPlan:
         """
         if job.exact or not may_relieve(record, job.aggregation, job.terms.minimum):
             return False
-        return bool(self._unreachable(inputs) - waited_for(record) and stand_ins(record, self._org))
+        never_late = self._unreachable(inputs) - waited_for(record)
+        return bool(never_late and stand_ins(record, self._org))
 
     def _closing(self, job: JobView, record: Record) -> tuple[list[Work], Calls]:
-        works = [work for sum_ in self.missing_sums(record) for work in self._obtain(job, record, sum_)]
-        make_model, unmask = MakeModel(record.training_round), Unmask(record.candidates)
+        missing_sums = self.missing_sums(record)
+        works: list[Work] = []
+        for sum_ in missing_sums:
+            works += self._obtain(job, record, sum_)
+        unmask = Unmask(record.candidates)
         if job.aggregation.secure and unmask not in self.done:
             works.append(unmask)
-        if self.missing_sums(record) or works:
+        make_model = MakeModel(record.training_round)
+        if missing_sums or works:
             # A model derived from a sum that is being recomputed is stale.
             self.done.pop(make_model, None)
             return works, self._reported_sums(job, record)
-        if isinstance(corrupt := self.done.get(unmask), Corrupt):
-            return [], self._report_model(job, record, corrupt)
+        unmask_outcome = self.done.get(unmask)
+        if isinstance(unmask_outcome, Corrupt):
+            return [], self._report_model(job, record, unmask_outcome)
         return [make_model], self._report_model(job, record, self.done.get(make_model))
 
     def _obtain(self, job: JobView, record: Record, sum_: RangeSum) -> list[Work]:
         """The work that gets this member a sum that it lacks."""
-        gather, reduce = gather_of(sum_), Reduce(sum_.start, sum_.stop, record.candidates)
-        works: list[Work] = [] if sum_.root is None else [gather]
+        works: list[Work] = []
+        gather = gather_of(sum_)
+        if sum_.root is not None:
+            works.append(gather)
+        if self._org not in sum_.holders:
+            return works
         # A reducer that lost its sum recomputes it. The backup reducer does so if the sum cannot be fetched.
-        reducers = sum_.holders if job.aggregation.is_robust else sum_.holders[:1]
-        if self._org in reducers or (self._org in sum_.holders and gather in self.failed):
+        is_reducer = job.aggregation.is_robust or self._org == sum_.holders[0]
+        if is_reducer or gather in self.failed:
             works += _inputs(self._org, sum_, record.candidates)
-            works += [reduce] if self._summable(reduce) else []
+            reduce = Reduce(sum_.start, sum_.stop, record.candidates)
+            if self._summable(reduce):
+                works.append(reduce)
         return works
 
     def _report_model(self, job: JobView, record: Record, outcome: WorkOutcome) -> Calls:
@@ -288,40 +352,30 @@ class RoundPlan:
 
     def missing_sums(self, record: Record) -> list[RangeSum]:
         """The reported sums that this member does not have."""
-        return [
-            sum_
-            for sum_ in sums_of(record)
-            if sum_.root is None
-            or (
-                gather_of(sum_) not in self.done
-                and self.done.get(Reduce(sum_.start, sum_.stop, record.candidates)) != sum_.root
-            )
-        ]
+        return [sum_ for sum_ in sums_of(record) if not self._has_sum(record, sum_)]
+
+    def _has_sum(self, record: Record, sum_: RangeSum) -> bool:
+        if sum_.root is None:
+            # The backup reducer has yet to report its replacement.
+            return False
+        computed_root = self.done.get(Reduce(sum_.start, sum_.stop, record.candidates))
+        return gather_of(sum_) in self.done or computed_root == sum_.root
 
     def _unreachable(self, works: list[Work]) -> set[OrgId]:
         """The owners whose data one of `works` has failed to fetch."""
-        return {
-            work.owner
-            for work in works
-            if isinstance(work, FetchLeaves | FetchShares | FetchStatistics) and work in self.failed
-        }
+        fetches = [work for work in works if isinstance(work, FetchLeaves | FetchShares | FetchStatistics)]
+        return {fetch.owner for fetch in fetches if fetch in self.failed}
 
-    def _summable(self, work: Work) -> bool:
+    def _summable(self, work: Reduce) -> bool:
         """Whether all inputs of a `Reduce` have been fetched. An empty range has none."""
-        assert isinstance(work, Reduce)
-        return work.start == work.stop or all(
-            owner == self._org or FetchLeaves(owner, work.start, work.stop) in self.done for owner in work.contributors
-        )
+        return all(fetch in self.done for fetch in _inputs(self._org, work, work.contributors))
 
     def _complaints(self, job: JobView, record: Record, works: list[Work]) -> Calls:
         if job.exact:
             return []
         reported = {complaint.member for complaint in record.missing if complaint.by == self._org}
-        return [
-            ("missing", Missing(job.id, record.training_round, record.attempt, owner))
-            for owner in sorted(self._unreachable(works))
-            if owner not in reported
-        ]
+        owners = sorted(self._unreachable(works) - reported)
+        return [("missing", Missing(job.id, record.training_round, record.attempt, owner)) for owner in owners]
 
 
 def inputs_of(org: OrgId, ranges: Sequence[LeafRange], candidates: Sequence[OrgId]) -> list[FetchLeaves]:
@@ -335,7 +389,7 @@ def inputs_of(org: OrgId, ranges: Sequence[LeafRange], candidates: Sequence[OrgI
     return inputs
 
 
-def _inputs(org: OrgId, range_: LeafRange | RangeSum, owners: Sequence[OrgId]) -> list[FetchLeaves]:
+def _inputs(org: OrgId, range_: LeafRange | RangeSum | Reduce, owners: Sequence[OrgId]) -> list[FetchLeaves]:
     if range_.start == range_.stop:
         return []
     return [FetchLeaves(owner, range_.start, range_.stop) for owner in owners if owner != org]
@@ -344,7 +398,9 @@ def _inputs(org: OrgId, range_: LeafRange | RangeSum, owners: Sequence[OrgId]) -
 def follows(org: OrgId, job: JobView, model: Digest) -> Record | None:
     """The next round, if `org` can start training for it on the assumption that this one closes with `model`."""
     expected = next_round(job, model)
-    if expected is None or job.current is None or org not in job.current.cohort or org not in expected.cohort:
+    if expected is None or job.current is None:
+        return None
+    if org not in job.current.cohort or org not in expected.cohort:
         return None
     return expected
 
@@ -356,32 +412,39 @@ def may_rejoin(view: LedgerView, *, has_rejoined: bool) -> bool:
     sits it out. Such a member tries once while the round has enough, so as not to miss the next one. With more
     attempts, two of them would readmit each other in turn.
     """
-    job, phase = view.job, view.round.phase
+    job = view.job
+    phase = view.round.phase
     if view.own is InputStatus.USABLE or not job.waits or phase is Phase.CLOSING:
         return True
     if view.own is InputStatus.UNCHECKED:
         return False
-    # In `REDUCING`, a robust job is short of signers, who need no update of their own.
-    return phase is Phase.REDUCING if job.shortfall else not has_rejoined
+    if job.shortfall:
+        # In `REDUCING`, a robust job is short of signers, who need no update of their own.
+        return phase is Phase.REDUCING
+    return not has_rejoined
 
 
 def has_left(job: JobView, record: Record | None, org: OrgId) -> bool:
     """Whether this member has left the job, and took no part in this round."""
-    return job.is_left_out(org) and (record is None or org not in (*record.cohort, *record.candidates))
+    took_part = record is not None and org in (*record.cohort, *record.candidates)
+    return job.is_left_out(org) and not took_part
 
 
 def has_early_commit(org: OrgId, job: JobView) -> bool:
     """Whether the ledger already holds this member's early commitment to the next round."""
-    return any((early.org, early.asked.base) == (org, job.model) for early in job.early)
+    return any(early.org == org and early.asked.base == job.model for early in job.early)
 
 
 def _commitment(job: JobView, record: Record, outcome: TrainOutcome) -> tuple[str, object]:
     # Peaks, clip counts and metrics describe one member's rows, and the ledger publishes even rejected transactions.
-    declared = (outcome.peak_exponent, outcome.clipped) if job.aggregation.fixed_exponent is None else (EXPONENT_MIN, 0)
-    commit = Commit(job.id, record.training_round, outcome.root, *declared)
+    if job.aggregation.fixed_exponent is None:
+        commit = Commit(job.id, record.training_round, outcome.root, outcome.peak_exponent, outcome.clipped)
+    else:
+        commit = Commit(job.id, record.training_round, outcome.root, EXPONENT_MIN, 0)
     if record.training_round == 0:
         return "commit", commit
-    commit_from = CommitFrom(commit, record.base, outcome.metric if job.privacy_cost is None else None)
+    metric = outcome.metric if job.privacy_cost is None else None
+    commit_from = CommitFrom(commit, record.base, metric)
     if outcome.selected is not None:
         return "commit-selected", CommitSelected(commit_from, outcome.shares, outcome.selected)
     if outcome.shares is None:
@@ -391,14 +454,16 @@ def _commitment(job: JobView, record: Record, outcome: TrainOutcome) -> tuple[st
 
 def gather_of(sum_: RangeSum) -> FetchResult:
     """The work item that fetches a sum."""
-    return FetchResult(sum_.start, sum_.stop, sum_.root or ZERO_DIGEST, sum_.holders[0], sum_.holders[-1])
+    root = sum_.root or ZERO_DIGEST
+    return FetchResult(sum_.start, sum_.stop, root, reducer=sum_.holders[0], backup=sum_.holders[-1])
 
 
 def waited_for(record: Record) -> set[OrgId]:
     """Members that still have to act in this phase, by the rules of the contract."""
     match record.phase:
         case Phase.COMMITTING:
-            return set(record.cohort) - {commitment.org for commitment in record.commitments} - set(record.dropped)
+            committed = {commitment.org for commitment in record.commitments}
+            return set(record.cohort) - committed - set(record.dropped)
         case Phase.REDUCING:
             return {range_.reducer for range_ in record.ranges if range_.root is None}
         case _:
@@ -407,4 +472,6 @@ def waited_for(record: Record) -> set[OrgId]:
 
 def ledger_reason(reason: str) -> str:
     """Shorten a reason to one printable line, as the contract requires."""
-    return " ".join("".join(char if char.isprintable() else " " for char in reason).split())[:REASON_CHARACTERS_MAX]
+    printable = "".join(char if char.isprintable() else " " for char in reason)
+    line = " ".join(printable.split())
+    return line[:REASON_CHARACTERS_MAX]

@@ -1,9 +1,36 @@
-"""The butterfly all-reduce: fetches and sums ranges of the updates, gathers the sums, and computes the new model."""
+"""The butterfly all-reduce: fetches and sums ranges of the updates, gathers the sums, and computes the new model.
+
+1. Reduce-scatter. Each reducer fetches its range of every candidate's update (`fetch_leaves`), and adds the integers
+   (`reduce`). Its backup reducer fetches a copy of the reducer's own leaves of that range.
+2. All-gather. Each member fetches the other ranges' sums (`fetch_result`): from the reducer, or else from the backup
+   reducer or any other member of the cohort.
+3. Each member unmasks the sums and applies them to the base model itself (`make_model`).
+
+Invariants:
+
+- Every chunk is verified against a Merkle root on the ledger: leaves against their owner's commitment, and sums against
+  their reducer's report. So all members have the same sums, whoever sent them. A root does not prove that the reducer
+  added correctly; only robust jobs verify that.
+- Sums are served only once the contributors are final (`serving`). So a sum that includes a dropped candidate has
+  never left its reducer, and cannot be compared with its replacement.
+- A final sum survives the loss of its reducer. The backup has the reducer's leaves, and each other contributor serves
+  its own once it has itself failed to fetch the sum. Integer addition is exact, so the backup gets the same root.
+- Even a small model is split among all participants, so that no reducer sees whole updates. Leaves are padded with
+  secret values, because a short sum could otherwise be guessed from its root.
+
+What a failure discards:
+
+- Dropping a candidate discards the sums, but keeps the verified leaves.
+- A restart discards the leaves and sums in memory, and they are fetched or computed again. That could need a
+  contributor that has died meanwhile. So in secure, robust and private jobs, a reducer syncs its sum to disk before it
+  reports, and a backup reducer syncs its copy. A lost sum can then come from whichever of the two returns first.
+- If computing or writing the model fails, or the ledger replaces a sum, only the unfinished model is discarded. The
+  member keeps the sums until the file is synced, and starts over from them.
+"""
 
 import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import partial
 
 from node.base.types import Digest, OrgId
 from node.core.averaging import FetchLeaves, FetchResult, Reduce
@@ -42,77 +69,118 @@ class AllReduce:
             previous.data.reduced.clear()
         layout = await self._layout(step, previous)
         root = root_of(step.record, work.owner)
-        data, key = step.running.data, (root, work.start, work.stop)
-        if is_new := key not in data.downloads:
+        data = step.running.data
+        key = (root, work.start, work.stop)
+        is_new = key not in data.downloads
+        if is_new:
             allocator = self._services.store.allocator(layout.length)
             data.downloads[key] = LeavesPiece(leaves_request(step, work), root, layout, allocator)
         piece = data.downloads[key]
-        # An owner that another member has reported missing has already had its deadline.
-        is_accused = any(complaint.member == work.owner for complaint in step.record.missing)
-        roles = {(entry.start, entry.stop, entry.reducer, entry.second) for entry in step.record.ranges}
-        is_kept = step.job.waits and (work.start, work.stop, work.owner, self._services.org) in roles
-        stored = StoredChunks(self._services.store, step, root, work.start, work.stop)
-        fetch = partial(
-            self._services.fetch, step.job, piece, [work.owner], step.watch, REFUSED_MS if is_accused else None
-        )
         step.watch.progress.restart(layout.update_bytes(work.start, work.stop))
-        if not is_kept:
-            await fetch()
-        elif not (is_new and await stored.restore(piece)):
-            with stored.following(piece) as sync:
-                await fetch()
-                async with Heartbeat("storing a backup", step.watch, self._services.clock):
-                    await asyncio.to_thread(sync)
+        if step.job.waits and self._is_backup_copy(step, work):
+            stored = StoredChunks(self._services.store, step, root, work.start, work.stop)
+            # Only an empty piece can be restored. An interrupted download resumes instead.
+            is_restored = is_new and await stored.restore(piece)
+            if not is_restored:
+                await self._download_backup(step, work.owner, piece, stored)
+        else:
+            await self._download_leaves(step, work.owner, piece)
         data.inputs[work.owner, work.start, work.stop] = piece.chunks
         data.downloads.pop(key, None)
 
+    def _is_backup_copy(self, step: Step, work: FetchLeaves) -> bool:
+        """Whether these are a reducer's own leaves, and this member is its backup reducer."""
+        for range_ in step.record.ranges:
+            is_same_span = range_.start == work.start and range_.stop == work.stop
+            if is_same_span and range_.reducer == work.owner and range_.second == self._services.org:
+                return True
+        return False
+
+    async def _download_leaves(self, step: Step, owner: OrgId, piece: LeavesPiece) -> None:
+        # An owner that another member has reported missing has already had its deadline.
+        is_accused = any(complaint.member == owner for complaint in step.record.missing)
+        refused_ms = REFUSED_MS if is_accused else None
+        await self._services.fetch(step.job, piece, [owner], step.watch, refused_ms)
+
+    async def _download_backup(self, step: Step, owner: OrgId, piece: LeavesPiece, stored: StoredChunks) -> None:
+        """Write the leaves to disk while they arrive, and return once they are synced."""
+        with stored.following(piece) as sync:
+            await self._download_leaves(step, owner, piece)
+            async with Heartbeat("storing a backup", step.watch, self._services.clock):
+                await asyncio.to_thread(sync)
+
     async def reduce(self, step: Step, work: Reduce, previous: RunningRound | None) -> Digest:
         """Aggregate a range, and return the root of its sum."""
-        data, org = step.running.data, self._services.org
+        data = step.running.data
         layout = await self._layout(step, previous)
         if work.start == work.stop:
             return Result.of(layout, work.start, work.stop, []).root
         span = (work.start, work.stop)
-        if span not in data.reduced or data.reduced[span][0] != work.contributors:
-            inputs = [await self._leaves(step, layout, owner, work) for owner in work.contributors]
-            weights = self._weights(step, work.contributors)
-            size = len(inputs) * layout.update_bytes(*span)
-            allocator = self._services.store.allocator(layout.length)
-            async with Heartbeat("summing", step.watch, self._services.clock):
-                step.watch.progress.restart(size)
-                counted = [step.watch.progress.counting(leaves) for leaves in inputs]
-                result = await to_thread_if_large(size, reduce_range, layout, *span, counted, weights, allocator)
-                if step.job.waits:
-                    stored = StoredChunks(self._services.store, step, result.root, *span)
-                    await asyncio.to_thread(stored.write, result.chunks)
+        contributors, result = data.reduced.get(span, ((), None))
+        if result is None or contributors != work.contributors:
+            result = await self._sum(step, layout, work)
             data.reduced[span] = (work.contributors, result)
+        self._prefetch_sums(step)
+        return result.root
+
+    async def _sum(self, step: Step, layout: Layout, work: Reduce) -> Result:
+        inputs = [await self._leaves(step, layout, owner, work) for owner in work.contributors]
+        weights = self._weights(step, work.contributors)
+        input_bytes = len(inputs) * layout.update_bytes(work.start, work.stop)
+        allocator = self._services.store.allocator(layout.length)
+        async with Heartbeat("summing", step.watch, self._services.clock):
+            step.watch.progress.restart(input_bytes)
+            counted = [step.watch.progress.counting(leaves) for leaves in inputs]
+            result = await to_thread_if_large(
+                input_bytes, reduce_range, layout, work.start, work.stop, counted, weights, allocator
+            )
+            if step.job.waits:
+                stored = StoredChunks(self._services.store, step, result.root, work.start, work.stop)
+                await asyncio.to_thread(stored.write, result.chunks)
+        return result
+
+    def _prefetch_sums(self, step: Step) -> None:
+        """Request the other sums early, so that their reducers can send them as soon as the contributors are final."""
         for (start, stop), entries in by_span(step.record.ranges).items():
-            if all(entry.reducer != org for entry in entries):
+            if all(entry.reducer != self._services.org for entry in entries):
                 self._services.fetcher.ask_early(entries[0].reducer, _result_request(step, start, stop))
-        return data.reduced[span][1].root
 
     async def fetch_result(self, step: Step, work: FetchResult, previous: RunningRound | None) -> None:
         """Fetch the sum of a range, and verify it against the reported root."""
-        data, span = step.running.data, (work.start, work.stop)
+        data = step.running.data
+        span = (work.start, work.stop)
         data.release_inputs(step.record.candidates)
         layout = await self._layout(step, previous)
         allocator = self._services.store.allocator(layout.length)
         piece = ResultPiece(_result_request(step, *span), work.root, layout, allocator)
-        if (assembly := await self._early_assembly(step)) is not None:
+        assembly = await self._early_assembly(step)
+        if assembly is not None:
             piece.on_verified = lambda chunk: assembly.add(chunk, data.seeds)
         step.watch.progress.restart(layout.sum_bytes(*span))
-        holders = list(dict.fromkeys([work.reducer, work.backup, *self._services.others(step.record.cohort)]))
+        preferred = [work.reducer, work.backup, *self._services.others(step.record.cohort)]
+        sources = list(dict.fromkeys(preferred))
 
         def unobtainable(reason: str) -> None:
+            # From now on, this member serves its leaves of the range to the backup reducer.
             data.lost.add(span)
             step.watch.unobtainable(reason)
 
         watch = replace(step.watch, unobtainable=unobtainable)
-        is_kept = step.job.waits and any(self._services.org in sum_.holders for sum_ in sums_of(step.record))
-        if not (is_kept and await StoredChunks(self._services.store, step, work.root, *span).restore(piece)):
-            await self._services.fetch(step.job, piece, holders, watch, REFUSED_MS)
+        is_restored = await self._restore_sum(step, work, piece)
+        if not is_restored:
+            await self._services.fetch(step.job, piece, sources, watch, REFUSED_MS)
         data.fetched[span] = piece.result
         data.lost.discard(span)
+
+    async def _restore_sum(self, step: Step, work: FetchResult, piece: ResultPiece) -> bool:
+        """Fill `piece` with a sum that this member stored before a restart. Returns whether it is complete."""
+        if not step.job.waits:
+            return False
+        is_holder = any(self._services.org in sum_.holders for sum_ in sums_of(step.record))
+        if not is_holder:
+            return False
+        stored = StoredChunks(self._services.store, step, work.root, work.start, work.stop)
+        return await stored.restore(piece)
 
     async def make_model(self, step: Step, previous: RunningRound | None) -> Digest | FinalState:
         """Advance the base model by the sum, and store the result. A secure round must have its seeds.
@@ -127,12 +195,14 @@ class AllReduce:
         data.assembly = None
 
         def finish() -> Model:
-            return self._models.publish(step, *assembly.finish(results, data.seeds, step.watch.progress))
+            state, drafts = assembly.finish(results, data.seeds, step.watch.progress)
+            return self._models.publish(step, state, drafts)
 
         async with self._services.making_model("computing the model", step):
             await assembly.algorithm.before_advance(base.state)
             model = await asyncio.to_thread(finish)
-        self._models.latest[step.job.id], step.running.write = model, model.write
+        self._models.latest[step.job.id] = model
+        step.running.write = model.write
         self._report.on_result(step.record.training_round, model.state.notes)
         ending = model.state.ending
         if ending is None:
@@ -143,7 +213,10 @@ class AllReduce:
     async def _early_assembly(self, step: Step) -> Assembly | None:
         """The assembly of a large model, if this member has all that it needs besides the sums."""
         job = step.job
-        if job.exact or not is_written_behind(4 * job.length) or not self._models.has_base(job, step.record):
+        model_bytes = 4 * job.length
+        if job.exact or not is_written_behind(model_bytes):
+            return None
+        if not self._models.has_base(job, step.record):
             return None
         base = self._models.latest[job.id]
         if not await self._models.has_history(step, base):
@@ -151,24 +224,28 @@ class AllReduce:
         return await self._assembly(step, base)
 
     async def _assembly(self, step: Step, base: Model) -> Assembly:
-        data, record = step.running.data, step.record
-        earlier = await self._models.history(step, base)
+        data = step.running.data
+        record = step.record
+        history = await self._models.history(step, base)
         algorithm = await self._services.checked_algorithm(step.job)
         if data.assembly is None or not data.assembly.is_for(record):
-            data.assembly = Assembly(algorithm, self._services.store, base.state, record, earlier, data.results(record))
+            data.assembly = Assembly(algorithm, self._services.store, base.state, record, history, data.results(record))
         return data.assembly
 
     def _weights(self, step: Step, contributors: Sequence[OrgId]) -> list[int]:
-        return list(map(self._services.algorithm(step.job).weight, contributors))
+        algorithm = self._services.algorithm(step.job)
+        return [algorithm.weight(org) for org in contributors]
 
     async def _layout(self, step: Step, previous: RunningRound | None) -> Layout:
         """The leaves of a narrow job and of an exact one depend on the model, which this member may have to await."""
-        job, data = step.job, step.running.data
+        job = step.job
+        data = step.running.data
         if not job.exact and not job.aggregation.is_narrow:
             return Layout.of(job)
         # Loading the base state later in the round would evict the next one.
         if data.layout is None:
-            data.layout = (await self._models.base(step, previous))[1]
+            _, layout = await self._models.base(step, previous)
+            data.layout = layout
         return data.layout
 
     async def _leaves(self, step: Step, layout: Layout, owner: OrgId, work: Reduce) -> Iterator[memoryview]:

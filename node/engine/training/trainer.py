@@ -1,8 +1,35 @@
-"""This member's input to a round: has the algorithm compute it, then masks, commits to and stores it."""
+"""This member's input to a round: has the algorithm compute it, then masks, commits to and stores it.
+
+`Trainer.train` runs the work item `Train`. In a secure FedAvg round, it takes these steps:
+
+1. It checks that this member's permit still covers the job, and that the member has its job key.
+2. It loads the round's base model. A member that has missed a round downloads the model from a peer, and verifies it
+   against the digest on the ledger.
+3. The algorithm trains in a worker process, and quantizes the weighted change to integers.
+4. `Packer` pads and masks the integers, and builds their Merkle tree, while the update is encrypted and synced to disk.
+5. It splits the seeds of the masks into shares, which have a Merkle root of their own.
+6. It records the commitment in the member's journal, and returns both roots for `round_plan` to submit.
+
+Invariants:
+
+- A member sends at most one update per round, because a second would reuse masks or spend privacy twice. So the update
+  is on disk before its root leaves, and a stored update for the same base and scale is reused instead of retrained. An
+  early update for a base that the round did not get was never served, and may be replaced.
+- A member has on disk every model that it has reported. It may train on the copy in memory while a large model is
+  being written, but a commitment also reports its base, so it waits until that file is synced.
+- Errors stay at their member, because they may quote rows. The ledger gets only a fixed reason.
+
+What a failure discards:
+
+- A crash before the update is stored discards the local training. None of it was sent, so the member trains again.
+- A later crash loses no training. The file has the update's secret seed, so the member can deal the same shares again.
+- If training raises an error, the round goes on without this member. A plain job first retries if it needs the member,
+  up to `ATTEMPTS_MAX` attempts in all. If training fails everywhere, a plain job fails, and secure, robust and private
+  jobs retry until the proposer stops them.
+"""
 
 import asyncio
 from dataclasses import replace
-from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -46,7 +73,9 @@ class Trainer:
 
     async def train(self, step: Step, previous: RunningRound | None) -> TrainOutcome:
         """Produce what this member commits to in the step's round. Raises `LearnerError`, `RuleError` and `OSError`."""
-        job, number, releases = step.job, step.record.training_round, self._services.releases
+        job = step.job
+        number = step.record.training_round
+        releases = self._services.releases
         # The permission may have ended even though the statistics or the update are already on disk.
         if (why := self._rows.why_not(job)) is not None:
             raise LearnerError(why)
@@ -63,12 +92,15 @@ class Trainer:
         if job.is_pooled:
             base, _ = await self._models.base(step, previous)
             outcome = replace(outcome, selected=self._services.algorithm(job).selected(base.state))
-        figures = f"{outcome.peak_exponent} {outcome.clipped} {outcome.selected or outcome.metric}"
-        await releases.release_commitment(job, number, outcome.root, figures.encode())
+        # The journal's digest covers all that the commitment publishes besides the root.
+        published = f"{outcome.peak_exponent} {outcome.clipped} {outcome.selected or outcome.metric}"
+        await releases.release_commitment(job, number, outcome.root, published.encode())
         return outcome
 
     async def _update(self, step: Step, previous: RunningRound | None) -> TrainOutcome:
-        job, record, store = step.job, step.record, self._services.store
+        job = step.job
+        record = step.record
+        store = self._services.store
         if job.chained:
             raise LeaveError("The ledger asks for a sum outside the log of chained sums.", CORRUPT_RULE)
         if job.aggregation.secure:
@@ -77,15 +109,19 @@ class Trainer:
             own = await asyncio.to_thread(
                 store.update, job.id, record.training_round, job.leaf_values, job.options.leaf_hash
             )
-        if own is None or (own.base, own.exponent) != (record.base, record.exponent):
+        if own is None or own.base != record.base or own.exponent != record.exponent:
             own = await self._contribute(step, previous)
         encoded = own.encoded
         step.running.data.keep(OwnInput(record.base, encoded.update.root), encoded.update)
-        shares = await self._secure.deal(step, encoded.update.seed) if job.aggregation.secure else None
+        shares = None
+        if job.aggregation.secure:
+            shares = await self._secure.deal(step, encoded.update.seed)
         self._prefetch_leaves(step)
-        evaluations = {} if job.exact else await asyncio.to_thread(store.metrics, job.id)
-        evaluation = evaluations.get(record.training_round - 1)
-        metric = self._services.algorithm(job).published_score(evaluation, self._services.org)
+        base_evaluation = None
+        if not job.exact:
+            evaluations = await asyncio.to_thread(store.metrics, job.id)
+            base_evaluation = evaluations.get(record.training_round - 1)
+        metric = self._services.algorithm(job).published_score(base_evaluation, self._services.org)
         if job.aggregation.max_update_billionths:
             # The peak and the clip count describe this one update, which secure and private jobs protect.
             return TrainOutcome(encoded.update.root, EXPONENT_MIN, 0, metric, shares)
@@ -100,8 +136,10 @@ class Trainer:
 
     async def evaluate_result(self, step: Step) -> None:
         """Store the metrics of an exact job's last state before the job is done. A failure is only logged."""
-        job, services = step.job, self._services
-        if job.study is not None or (model := self._models.latest.get(job.id)) is None:
+        job = step.job
+        services = self._services
+        model = self._models.latest.get(job.id)
+        if job.study is not None or model is None:
             return
         try:
             evaluation = await services.algorithm(job).evaluate(model.state, self._site(step))
@@ -115,7 +153,8 @@ class Trainer:
         algorithm = self._services.algorithm(step.job)
         if statistics is None:
             site = self._site(step)
-            statistics = SaltedStatistics(site.seed, await algorithm.summarize(site))
+            summary = await algorithm.summarize(site)
+            statistics = SaltedStatistics(site.seed, summary)
             await asyncio.to_thread(self._services.store.write_statistics, step.job.id, statistics)
         else:
             # Releases before 0.4.0 stored whatever the worker returned.
@@ -134,10 +173,9 @@ class Trainer:
 
     async def _contribute(self, step: Step, previous: RunningRound | None) -> OwnUpdate:
         base, layout = await self._models.base(step, previous)
-        site, algorithm = self._site(step), self._services.algorithm(step.job)
-        weights = [algorithm.weight(org) for org in step.record.cohort]
-        if any(type(weight) is not int or weight < 1 for weight in weights) or sum(weights) > WEIGHT_SUM_MAX:
-            raise LearnerError(f"weights must be positive integers that sum to at most {WEIGHT_SUM_MAX}, got {weights}")
+        site = self._site(step)
+        algorithm = self._services.algorithm(step.job)
+        _check_weights([algorithm.weight(org) for org in step.record.cohort])
         contribution = await self._contribute_with_retries(base.state, site)
         await self._until_synced(step, base)
         weight = algorithm.weight(self._services.org)
@@ -146,12 +184,14 @@ class Trainer:
 
     async def _contribute_with_retries(self, state: State, site: LocalSite) -> Contribution:
         """Try again while the round needs this member. Other jobs wait for it anyway, or have their own retries."""
-        job, record, attempts = site.step.job, site.step.record, count(1)
+        job = site.step.job
+        record = site.step.record
+        attempt = 1
         while True:
             try:
                 return await self._services.algorithm(job).contribute(state, record, site)
             except LearnerError as error:
-                attempt, is_final = next(attempts), job.exact or job.waits or isinstance(error, DataUnavailable)
+                is_final = job.exact or job.waits or isinstance(error, DataUnavailable)
                 if is_final or attempt == ATTEMPTS_MAX or not site.is_needed():
                     raise
                 self._services.log_job(
@@ -161,24 +201,31 @@ class Trainer:
                 )
             async with Heartbeat("retrying", site.step.watch, self._services.clock):
                 await asyncio.sleep(retry_after_ms(attempt) / 1000)
+            attempt += 1
 
     def _store_update(
         self, step: Step, layout: Layout, contribution: Contribution, seed: bytes, weight: int
     ) -> OwnUpdate:
         """Mask, encode and store the update. Blocking."""
         record = step.record
-        masker = self._secure.masker(step, seed) if step.job.aggregation.secure else None
-        packer = Packer(layout, contribution, seed, masker, weight, self._services.store.allocator(layout.length))
+        masker = None
+        if step.job.aggregation.secure:
+            masker = self._secure.masker(step, seed)
+        allocator = self._services.store.allocator(layout.length)
+        packer = Packer(layout, contribution, seed, masker, weight, allocator)
         return self._services.store.write_update(
             step.job.id, record.training_round, record.base, record.exponent, packer, step.watch.progress
         )
 
     async def _evaluate(self, step: Step, previous: RunningRound | None) -> TrainOutcome:
         """Evaluate the final model. This round has no training, so there is no update to commit to."""
-        job, site = step.job, self._site(step)
+        job = step.job
+        site = self._site(step)
         model, _ = await self._models.base(step, previous)
+        evaluation = None
         # Pooled scores of that model were in the last sum.
-        evaluation = None if job.is_pooled else await self._services.algorithm(job).evaluate(model.state, site)
+        if not job.is_pooled:
+            evaluation = await self._services.algorithm(job).evaluate(model.state, site)
         if evaluation is not None:
             await site.record_metrics(evaluation)
         await self._until_synced(step, model)
@@ -197,10 +244,19 @@ class Trainer:
 
     def _prefetch_leaves(self, step: Step) -> None:
         """Request this member's ranges early, assuming that everyone commits, so that peers can send them at once."""
-        job, record = step.job, step.record
+        job = step.job
+        record = step.record
         candidates = [org for org in record.cohort if org not in record.dropped]
-        for work in inputs_of(self._services.org, plan_ranges(job.leaf_count, candidates, job.aggregation), candidates):
+        ranges = plan_ranges(job.leaf_count, candidates, job.aggregation)
+        for work in inputs_of(self._services.org, ranges, candidates):
             self._services.fetcher.ask_early(work.owner, leaves_request(step, work))
+
+
+def _check_weights(weights: list[int]) -> None:
+    """Raise `LearnerError` unless the weighted sum is certain to fit 32 bits."""
+    are_positive_integers = all(type(weight) is int and weight >= 1 for weight in weights)
+    if not are_positive_integers or sum(weights) > WEIGHT_SUM_MAX:
+        raise LearnerError(f"weights must be positive integers that sum to at most {WEIGHT_SUM_MAX}, got {weights}")
 
 
 async def _read_nothing(data: Path) -> None:

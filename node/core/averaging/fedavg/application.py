@@ -1,4 +1,25 @@
-"""Applies a round's sum to the model, with elementwise IEEE 754 arithmetic that is the same on every machine."""
+"""Applies a round's sum to the model, so that every member computes the same new model, bit for bit.
+
+Members close a round by comparing digests. Floating-point sums depend on the order of addition, and masks would not
+cancel exactly in them, so members add integers. An update is quantized to 22-bit fixed point and clipped to ±2^e, where
+the exponent e sets the round's *scale*. This module converts the unmasked sum back:
+
+    new = base + float32(float64(sum) * 2^(e - 21) / weight)
+
+Two members get the same model because all of these hold:
+
+- The ledger fixes every input: the base model's digest, the exponent, the contributors and their weights, the root of
+  each range's sum, and the commitments to the seeds that unmask it.
+- Each value is computed on its own, with operations that IEEE 754 rounds exactly. So neither the CPU, vectorization nor
+  the order in which blocks arrive can change a bit.
+- Local training need not be reproducible, because each update is computed once, by its owner, and then committed to.
+
+If a member nevertheless gets another digest than the quorum, it continues from the quorum's model. Like a member that
+was down, it downloads that file and verifies it against the ledger.
+
+The base is never modified. After an error or a crash, the caller discards the partly written output, and applies the
+sums to the same base again.
+"""
 
 import math
 from collections.abc import Callable
@@ -55,11 +76,7 @@ class Application:
         self._weight = total.weight if weight is None else weight
         self._step = math.ldexp(1.0, exponent - VALUE_BITS + 1)
         self._appended = np.zeros(buffers.added, np.int32)
-        self._deferred = [
-            *((span.start, span.stop) for span in buffers.fine),
-            *((start, start + layer.channels) for layer in buffers.pooled for start in (layer.mean, layer.variance)),
-            (base.size, total.layout.length),
-        ]
+        self._deferred = _deferred_spans(buffers, base.size, total.layout.length)
 
     def apply_all(self) -> None:
         """Add all blocks of a complete sum, and finish."""
@@ -70,9 +87,11 @@ class Application:
     def add(self, start: int, sums: Int32s) -> None:
         """Apply the block at this position, exactly once."""
         out = self._out[start : start + sums.size]
-        if out.size < sums.size:
+        # The values beyond the model's end belong to its buffers, and are kept for `finish`.
+        appended = sums[out.size :]
+        if appended.size:
             first = start + out.size - self._base.size
-            self._appended[first : first + sums.size - out.size] = sums[out.size :]
+            self._appended[first : first + appended.size] = appended
         if out.size:
             self.compute(start, sums[: out.size], out)
 
@@ -89,14 +108,17 @@ class Application:
         if self._optimizer is None and self._previous is None:
             is_finite = kernels.apply_mean(base, sums, divisor, out)
         else:
-            np.add(base, self._change(at, sums / divisor), out=out)
+            change = self._change(at, sums / divisor)
+            np.add(base, change, out=out)
             is_finite = bool(np.isfinite(out).all())
         if not is_finite:
             raise RuleError("the new model has values that are not finite")
 
     def finish(self) -> None:
         """Complete the buffers, which depend on the last values of the sum."""
-        base, out, pooled = self._base, self._out, self._buffers.pooled
+        base = self._base
+        out = self._out
+        pooled = self._buffers.pooled
         moments, rest = np.split(self._appended, [added_values(pooled)])
         progress, low_limbs = np.split(rest, [self._buffers.progress_values])
         add_low_limbs(out, self._buffers.fine, low_limbs, float(self._weight), self._step)
@@ -108,15 +130,34 @@ class Application:
             Progress(pooled).advance(progress, self._weight, base, out)
 
     def _change(self, at: slice, mean: NDArray[np.float64]) -> Float32s:
-        is_buffer = np.zeros(mean.size, np.bool_)
-        for span in self._buffers.spans:
-            if span.start < at.stop and at.start < span.stop:
-                is_buffer[max(span.start - at.start, 0) : span.stop - at.start] = True
+        """Turn the mean change of a block into its step. Buffers are not trained, so they always move by the mean."""
+        is_buffer = self._buffer_mask(at)
         if self._optimizer is not None:
-            mean = np.where(is_buffer, mean, self._optimizer(at, np.where(is_buffer, 0.0, mean)))
+            parameter_mean = np.where(is_buffer, 0.0, mean)
+            optimizer_step = self._optimizer(at, parameter_mean)
+            mean = np.where(is_buffer, mean, optimizer_step)
         change = mean.astype(np.float32)
         if self._previous is not None:
+            momentum = np.float32(self._total.layout.aggregation.momentum_millionths / 1e6)
             last_step = self._base[at] - self._previous[at]
             last_step[is_buffer] = 0
-            change += last_step * np.float32(self._total.layout.aggregation.momentum_millionths / 1e6)
+            change += last_step * momentum
         return change
+
+    def _buffer_mask(self, at: slice) -> NDArray[np.bool_]:
+        is_buffer = np.zeros(at.stop - at.start, np.bool_)
+        for span in self._buffers.spans:
+            if span.start < at.stop and at.start < span.stop:
+                first = max(span.start - at.start, 0)
+                is_buffer[first : span.stop - at.start] = True
+        return is_buffer
+
+
+def _deferred_spans(buffers: Buffers, model_size: int, sum_length: int) -> list[tuple[int, int]]:
+    """The (start, stop) of the values that `finish` changes, and of those appended to the model's own."""
+    spans = [(span.start, span.stop) for span in buffers.fine]
+    for layer in buffers.pooled:
+        spans.append((layer.mean, layer.mean + layer.channels))
+        spans.append((layer.variance, layer.variance + layer.channels))
+    spans.append((model_size, sum_length))
+    return spans

@@ -1,11 +1,42 @@
 """Double masking: hides each update so that only the sum of all contributors' updates can be computed.
 
-Modulo 2^32, a member adds to its weighted update the keystream of its self seed, and adds or subtracts the
-keystream of each pairwise seed. Pairwise masks among contributors cancel in the sum. The remaining masks are removed
-with seeds that `shares` reconstructs. All methods work on one block of a vector, so no whole vector is ever copied.
-Each byte of an update is masked by the keystream's byte at the same position, also in the 16-bit leaves of `ring`.
+The protocol is that of Bonawitz et al., "Practical Secure Aggregation for Privacy-Preserving Machine Learning", CCS
+2017. The ledger replaces its key exchange and consistency check, so a secure round needs no extra phase or block.
+Below, n is the number of participants and m is the job's `minimum`, at least 3. This module masks and unmasks, and
+`shares` has the seeds and their shares.
 
-Bonawitz et al., "Practical Secure Aggregation for Privacy-Preserving Machine Learning", CCS 2017.
+1. Approve. Each participant creates an X25519 *job key*, and publishes the public half with its approval.
+2. Derive seeds. A member's *self seed* comes from its update's secret random seed. Its *pairwise seed* with each other
+   participant comes from their X25519 shared secret, the pair's *job secret*. HKDF-SHA256 binds every seed to the job,
+   the round and the base model. Absent participants are included, because the cohort can change after an early
+   commitment.
+3. Mask. Modulo 2^32, the member adds the AES-256-CTR keystream of its self seed to its weighted update, which is
+   encoded as 32-bit integers. It adds a pairwise keystream if the other name sorts higher, and otherwise subtracts it.
+4. Commit. It splits each seed into n Shamir shares modulo 2^255 - 19, of which m - 1 reconstruct the seed. It commits
+   to two Merkle roots: one over the masked leaves, and one over the shares and a hash of each seed. The hashes ensure
+   that no two members reconstruct different seeds.
+5. Reduce. Before a reducer reports its sum, it verifies its shares from every candidate, and syncs them to disk. A
+   round has at least m reducers, if necessary with empty ranges, so each contributor's shares have m - 1 other holders.
+6. Unmask. Once the contributors are final, holders reveal their shares of each contributor's self seed, and of its
+   pairwise seeds with non-contributors. Every participant reconstructs those seeds, and subtracts their keystreams from
+   the sum. The pairwise masks among contributors have already cancelled.
+
+The invariant is that no member has all its seeds revealed. A contributor's update stays hidden by its pairwise masks
+with the other contributors, and a dropped member's by its self mask.
+
+When something fails:
+
+- If a member dies before the contributors are final and is dropped, nobody masks again. Its pairwise masks remain in
+  the sum, and step 6 removes them.
+- If a contributor dies later, the other holders reconstruct its seeds without it. While fewer than m - 1 holders are
+  reachable, the round waits.
+- Forged shares fail their Merkle proofs, and other holders' shares are used.
+- If a member's committed shares are inconsistent, or the unmasked sum is out of range or fails its checksum, the
+  members that notice report `unable-to-unmask`. The job fails once too few remain to close the round. The round is
+  never repeated without the suspect, because two sums that differ by one update would reveal it.
+
+All methods work on one block of a vector, so no whole vector is ever copied. Each byte of an update is masked by the
+keystream's byte at the same position, also in the 16-bit leaves of `ring`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -36,7 +67,8 @@ class Masker:
 
     def __init__(self, org: OrgId, seeds: Seeds) -> None:
         """`seeds` are the member's own: one for each participant."""
-        self._masks = _Masks([(seed, _sign(org, peer)) for peer, seed in seeds.items()])
+        signed_seeds = [(seed, _sign(org, peer)) for peer, seed in seeds.items()]
+        self._masks = _Masks(signed_seeds)
 
     def mask(self, values: Int32s, offset: int) -> None:
         """Mask a block in place. `offset` is its position in the update's leaves, in units of four bytes."""
@@ -52,9 +84,12 @@ class Unmasker:
 
     def __init__(self, seeds: Mapping[OrgId, Seeds], weight: int) -> None:
         """`seeds` are each contributor's revealed seeds, and `weight` is the contributors' total weight."""
-        self._masks = _Masks(
-            [(seed, -_sign(dealer, peer)) for dealer, revealed in seeds.items() for peer, seed in revealed.items()]
-        )
+        signed_seeds: list[tuple[bytes, int]] = []
+        for dealer, revealed in seeds.items():
+            for peer, seed in revealed.items():
+                # The opposite sign undoes what the dealer added.
+                signed_seeds.append((seed, -_sign(dealer, peer)))
+        self._masks = _Masks(signed_seeds)
         self._limit = STEPS_MAX * weight
 
     def unmask(self, masked: Int32s, offset: int) -> Int32s:
@@ -65,13 +100,14 @@ class Unmasker:
         """
         values = masked.astype(np.int32)
         self._masks.add_to(values, offset)
-        if values.size and max(-int(values.min()), int(values.max())) > self._limit:
+        if _peak(values) > self._limit:
             raise UnmaskError("the unmasked sum is out of range: a participant sent a wrong mask, update or sum")
         return values
 
     def unmask_ring(self, masked: RingLeaves, offset: int) -> tuple[Int32s, NDArray[np.bool_]]:
         """Like `unmask`, for narrow leaves. Also returns which of them have wrapped."""
-        leaves = masked.view(np.uint8).copy().view(masked.dtype)
+        copied_bytes = masked.view(np.uint8).copy()
+        leaves = copied_bytes.view(masked.dtype)
         self._masks.add_to_ring(leaves, offset)
         return unpack_ring(leaves)
 
@@ -89,6 +125,7 @@ class Keystream:
             self._seek(position)
         if buffer is None:
             buffer = np.empty(size + _AES_BLOCK_BYTES, np.uint8)
+        # In CTR mode, the encryption of zeros is the keystream itself.
         for at in range(0, size, len(_ZEROS)):
             self._cipher.update_into(_ZEROS[: size - at], buffer.data[at:])
         self._position += size
@@ -96,7 +133,8 @@ class Keystream:
 
     def _seek(self, position: int) -> None:
         counter, skipped = divmod(position, _AES_BLOCK_BYTES)
-        self._cipher = Cipher(self._key, modes.CTR(counter.to_bytes(_AES_BLOCK_BYTES, "big"))).encryptor()
+        mode = modes.CTR(counter.to_bytes(_AES_BLOCK_BYTES, "big"))
+        self._cipher = Cipher(self._key, mode).encryptor()
         self._cipher.update(_ZEROS[:skipped])
         self._position = position
 
@@ -105,7 +143,7 @@ class _Masks:
     """A signed sum of keystreams, read as little-endian integers."""
 
     def __init__(self, signed_seeds: Sequence[tuple[bytes, int]]) -> None:
-        self._streams = [(Keystream(seed), np.add if sign > 0 else np.subtract) for seed, sign in signed_seeds]
+        self._streams = [(Keystream(seed), _operation(sign)) for seed, sign in signed_seeds]
         self._buffer = np.empty(len(_ZEROS) + _AES_BLOCK_BYTES, np.uint8)
 
     def add_to(self, values: Int32s, offset: int) -> None:
@@ -113,14 +151,28 @@ class _Masks:
         for at in range(0, values.size, _PIECE_VALUES):
             piece = values[at : at + _PIECE_VALUES]
             for stream, apply in self._streams:
-                apply(piece, stream.read(4 * (offset + at), piece.nbytes, self._buffer).view("<i4"), out=piece)
+                mask = stream.read(4 * (offset + at), piece.nbytes, self._buffer)
+                # int32 arithmetic wraps, which makes it modulo 2^32.
+                apply(piece, mask.view("<i4"), out=piece)
 
     def add_to_ring(self, leaves: RingLeaves, offset: int) -> None:
         buffer = np.empty(leaves.nbytes + _AES_BLOCK_BYTES, np.uint8)
         for stream, apply in self._streams:
-            add_ring(leaves, stream.read(4 * offset, leaves.nbytes, buffer).view(leaves.dtype), apply)
+            mask = stream.read(4 * offset, leaves.nbytes, buffer)
+            add_ring(leaves, mask.view(leaves.dtype), apply)
 
 
 def _sign(org: OrgId, peer: OrgId) -> int:
     """The two members of a pair use opposite signs. The self mask is added."""
     return 1 if peer >= org else -1
+
+
+def _operation(sign: int) -> np.ufunc:
+    return np.add if sign > 0 else np.subtract
+
+
+def _peak(values: Int32s) -> int:
+    """The largest magnitude, as a Python integer, because `np.abs` overflows on the smallest int32."""
+    if not values.size:
+        return 0
+    return max(-int(values.min()), int(values.max()))

@@ -1,24 +1,49 @@
-"""The state machine of a round on the ledger. The methods in `rounds` trigger its transitions.
+"""The state machine of a training round on the ledger. The contract methods in `rounds` trigger its transitions.
 
-Phases:
+There is no server, and any member may crash or be malicious. So members only report what they observe, and the
+contract acts once enough reports agree. It stores the digests against which members verify each other's data.
 
-- `COMMITTING` ends when every cohort member has committed or been dropped. Those that committed are the candidates.
-- `PREPARING` (round 0 only) closes the round when a quorum reports the same preprocessing and initial model.
-- `REDUCING` ends when every range has a reported sum. The candidates are now the final contributors.
-- `CLOSING` closes the round when a quorum reports the same new model.
-- `CLOSED`: the next round opens, or the job is done.
+A round's *cohort* is the participants that take part in it. A *quorum* is more than two thirds of the cohort, or two
+of three if the job's `minimum` is at most two. An update is divided into the *leaves* of a Merkle tree. Each *range*
+of leaves has a *reducer*, which sums it, and a *backup reducer*.
 
-Rules:
+- `COMMITTING` ends when every cohort member has committed to its update's Merkle root or been dropped. Those that
+  committed are the *candidates*, and the ranges are divided among them.
+- `REDUCING` ends when every reducer has reported the root of its sum. The candidates are now the *contributors*.
+- `CLOSING` ends when a quorum has reported the same SHA-256 of the new model's safetensors file.
+- `CLOSED` opens the next round with that model as its *base*, or ends the job.
 
-- A quorum of `late` reports drops a member, as do `missing` reports from more than a third of the cohort. A dropped
-  member stays out of later rounds until it calls `present`.
-- Dropping a candidate starts a new attempt, in which all sums are recomputed.
-- In `CLOSING`, the contributors never change. The backup reducer recomputes a lost sum.
-- The job fails if fewer than `minimum` contributors remain, or if no result can reach a quorum. Secure, robust and
-  private jobs wait for members instead: see `waiting`.
-- If members evaluate models, an extra `COMMITTING` phase after the last round evaluates the final one. If they
-  pool their scores, a round without training precedes it: see `pooling`.
-- Exact jobs drop nobody, and close every round unanimously: see `exact`, and `chained`.
+Round 0 has `PREPARING` instead of `REDUCING` and `CLOSING`: a quorum reports the same preprocessing and initial model.
+
+Invariants:
+
+- All ranges have the same contributors. Dropping a candidate starts a new *attempt*, in which all sums are recomputed.
+- From `CLOSING` on, the contributors never change. Two sums that differ by one member would reveal its update.
+- A round closes with at most one model, because a quorum is a majority and only a member's first report counts.
+- Dropping another member takes a quorum of `late` reports, or `missing` reports from more than a third of the cohort.
+  If a single reducer cannot get a member's leaves, either could be at fault. So both stay, and the range moves to a
+  third member (`pass-on`) if the job can spare a reducer.
+
+When a member dies:
+
+- Before it has committed, it is reported `late` and dropped. The other commitments stand.
+- After it has committed, it is dropped in `REDUCING` if its sum is `late` or its leaves or shares are `missing`. That
+  discards its update and all reported sums, and its ranges go to their backup reducers. If it had already delivered
+  everything, it remains a contributor.
+- In `CLOSING`, its update still counts, and the backup reducer recomputes its sum from the same contributors. If the
+  reported sum remains unavailable, a quorum of `late` reports replaces it with the backup's. If a second member is
+  down too, the round may have to wait, because recomputing a sum needs the leaves of every other contributor.
+- In any phase, the round waits if it needs a quorum and too few members are alive to form one.
+
+A dropped member is absent from later rounds. Once it has loaded its data again, it calls `present` and joins the next
+round. From protocol version 2, it can also join a cohort of two that is still committing.
+
+A plain job fails if fewer than `minimum` contributors remain. Secure, robust and private jobs wait instead, so that an
+outage doesn't waste a privacy budget: the round returns to `COMMITTING`, keeps its commitments so that nobody trains
+twice, and readmits members as they return (`waiting`). Any job fails once no model can reach a quorum.
+
+If members evaluate models, an extra `COMMITTING` phase evaluates the final one. If they pool their scores, a round
+without training precedes it (`pooling`). Exact jobs drop nobody, and close rounds unanimously (`exact`, `chained`).
 """
 
 from dataclasses import replace
@@ -58,6 +83,7 @@ from node.ledger.contracts.training.types import (
     Job,
     JobState,
     JobTerms,
+    LeafRange,
     Phase,
     TrainingRound,
     Version,
@@ -79,22 +105,22 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
     job = leave_out(context, id_, job, terms.purpose)
     remaining = remaining_in(context, terms, job)
     cohort = tuple(org for org in remaining if org not in job.absent)
-    waits = aggregation_of(context, id_).waits and job.training_round <= terms.rounds + is_pooled(context, id_)
+    last_summed_round = terms.rounds + is_pooled(context, id_)
+    waits = aggregation_of(context, id_).waits and job.training_round <= last_summed_round
+    # A round that waits counts on absent members to return.
     count = len(remaining if waits else cohort)
     if count < terms.minimum:
         if job.training_round > terms.rounds:
-            context.store(job_key(id_), mark_done(context, id_, terms, job, terms.rounds))
-            return
-        left = "1 member is" if count == 1 else f"{count} members are"
-        reason = f"{left} left and the job asks for {terms.minimum}"
-        if is_exact(context, id_):
-            why = {left.org: left.why for left in job.left_out}
-            gone = next(org for org in terms.participants if org not in remaining)
-            reason = f"{gone} can no longer take part: {why.get(gone, 'it left the network')}"
-        context.store(job_key(id_), mark_failed(context, id_, terms, job, job.training_round, reason))
+            # Only the final evaluation remained, so the job has its model.
+            job = mark_done(context, id_, terms, job, terms.rounds)
+        else:
+            reason = _why_too_few(context, id_, terms, job, count)
+            job = mark_failed(context, id_, terms, job, job.training_round, reason)
+        context.store(job_key(id_), job)
         return
-    used = terms.exponent if exponent is None else exponent
-    opened = _opened(job.training_round, cohort, used, job.model or ZERO_DIGEST, context.time_ms)
+    if exponent is None:
+        exponent = terms.exponent
+    opened = _opened(job.training_round, cohort, exponent, job.model or ZERO_DIGEST, context.time_ms)
     if job.training_round and is_chained(context, id_):
         opened = replace(opened, phase=Phase.REDUCING, candidates=cohort)
     make_charges_final(context, id_)
@@ -103,6 +129,16 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
     emit(context, "opened", id_, job.training_round)
     if len(cohort) < terms.minimum:
         emit(context, "waiting", id_, job.training_round, ", ".join(job.absent))
+
+
+def _why_too_few(context: Context, id_: Digest, terms: JobTerms, job: Job, count: int) -> str:
+    if is_exact(context, id_):
+        remaining = remaining_in(context, terms, job)
+        gone = next(org for org in terms.participants if org not in remaining)
+        reasons = {left.org: left.why for left in job.left_out}
+        return f"{gone} can no longer take part: {reasons.get(gone, 'it left the network')}"
+    subject = "1 member is" if count == 1 else f"{count} members are"
+    return f"{subject} left and the job asks for {terms.minimum}"
 
 
 def _opened(number: int, cohort: tuple[OrgId, ...], exponent: int, base: Digest, time_ms: int) -> TrainingRound:
@@ -160,10 +196,11 @@ def _take_early_commits(context: Context, id_: Digest) -> None:
         return
     open_ = load_open(context, id_)
     for early in early_commits.made:
-        if early.asked.base == open_.round.base and early.org in open_.round.cohort:
-            if early.asked.figure is not None:
-                record_metric(context, id_, open_.round.training_round - 1, early.org, early.asked.figure)
-            add_commitment(open_, early.org, early.asked.commit)
+        if early.asked.base != open_.round.base or early.org not in open_.round.cohort:
+            continue
+        if early.asked.figure is not None:
+            record_metric(context, id_, open_.round.training_round - 1, early.org, early.asked.figure)
+        add_commitment(open_, early.org, early.asked.commit)
     end_committing(open_)
     open_.save()
 
@@ -265,16 +302,20 @@ def hand_over(open_: OpenRound, member: OrgId, why: str) -> None:
         _swap_with_backup(open_, member, why)
         return
     _mark_absent(open_, member, why)
-    ranges = open_.round.ranges
-    lost = [range_.reducer == member and range_.start < range_.stop for range_ in ranges]
-    if any(range_.second == member for range_, is_lost in zip(ranges, lost, strict=True) if is_lost):
-        open_.fail(f"a sum of {member} cannot be had, and nobody is left to make it again")
-        return
-    handed_over = tuple(
-        replace(range_, reducer=range_.second, root=None) if is_lost else range_
-        for range_, is_lost in zip(ranges, lost, strict=True)
-    )
-    open_.round = replace(open_.round, attempt=open_.round.attempt + 1, ranges=handed_over, lates=(), haves=())
+    ranges = list(open_.round.ranges)
+    for index, range_ in enumerate(open_.round.ranges):
+        if not _has_sum(member, range_):
+            continue
+        if range_.second == member:
+            open_.fail(f"a sum of {member} cannot be had, and nobody is left to make it again")
+            return
+        ranges[index] = replace(range_, reducer=range_.second, root=None)
+    open_.round = replace(open_.round, attempt=open_.round.attempt + 1, ranges=tuple(ranges), lates=(), haves=())
+
+
+def _has_sum(member: OrgId, range_: LeafRange) -> bool:
+    """Whether `member` is the range's reducer. An empty range has no sum to lose."""
+    return range_.reducer == member and range_.start < range_.stop
 
 
 def _swap_with_backup(open_: OpenRound, member: OrgId, why: str) -> None:
@@ -282,15 +323,13 @@ def _swap_with_backup(open_: OpenRound, member: OrgId, why: str) -> None:
     record = open_.round
     # A backup that has not reported the reducer may be offline too.
     online = {complaint.by for complaint in record.lates if complaint.member == member} - {member}
-    ranges = tuple(
-        replace(range_, reducer=range_.second, second=member, root=None)
-        if range_.reducer == member and range_.second in online and range_.start < range_.stop
-        else range_
-        for range_ in record.ranges
-    )
-    if ranges != record.ranges:
+    ranges = list(record.ranges)
+    for index, range_ in enumerate(record.ranges):
+        if _has_sum(member, range_) and range_.second in online:
+            ranges[index] = replace(range_, reducer=range_.second, second=member, root=None)
+    if tuple(ranges) != record.ranges:
         _mark_absent(open_, member, why)
-        open_.round = replace(record, attempt=record.attempt + 1, ranges=ranges, lates=(), haves=())
+        open_.round = replace(record, attempt=record.attempt + 1, ranges=tuple(ranges), lates=(), haves=())
 
 
 def drop(open_: OpenRound, member: OrgId, why: str) -> None:
@@ -315,7 +354,8 @@ def drop(open_: OpenRound, member: OrgId, why: str) -> None:
     if not _check_minimum(open_):
         return
     if open_.is_verifying:
-        open_.round = replace(open_.round, ranges=tuple(replace(range_, root=None) for range_ in open_.round.ranges))
+        unsigned = tuple(replace(range_, root=None) for range_ in open_.round.ranges)
+        open_.round = replace(open_.round, ranges=unsigned)
         assign_signers(open_)
         return
     ranges = without(open_.round.ranges, member, candidates)
@@ -329,17 +369,20 @@ def end_committing(open_: OpenRound) -> None:
     if awaited_in(open_.round) or open_.is_short:
         return
     number = open_.round.training_round
-    if (number and _select(open_)) or open_.is_evaluating:
+    # The commitments carry the scores of the base model. Round 0 has no base.
+    stops_early = number > 0 and _select(open_)
+    if stops_early or open_.is_evaluating:
         open_.end()
         return
-    open_.round = replace(open_.round, candidates=tuple(sorted(committed(open_.round) - set(open_.round.dropped))))
+    candidates = committed(open_.round) - set(open_.round.dropped)
+    open_.round = replace(open_.round, candidates=tuple(sorted(candidates)))
     if not _check_minimum(open_):
         return
     if number == 0:
         open_.move(Phase.PREPARING)
         return
-    most = leaf_values_max(open_.context, open_.id)
-    leaves = leaf_count(open_.job.length, len(open_.terms.participants), most, exact=open_.is_exact)
+    values_max = leaf_values_max(open_.context, open_.id)
+    leaves = leaf_count(open_.job.length, len(open_.terms.participants), values_max, exact=open_.is_exact)
     ranges = plan_ranges(leaves, open_.round.candidates, open_.aggregation)
     open_.round = replace(open_.round, ranges=ranges)
     open_.move(Phase.REDUCING)
@@ -376,10 +419,11 @@ def exponent_after(round_: TrainingRound, aggregation: Aggregation) -> int:
         return aggregation.fixed_exponent
     peaks = sorted(commitment.peak_exponent for commitment in round_.commitments if commitment.org in round_.candidates)
     if aggregation.is_robust:
-        wanted = peaks[-aggregation.max_byzantine - 1] + 1
+        peak = peaks[-aggregation.max_byzantine - 1]
     else:
-        wanted = min(peaks[-1], peaks[-more_than_third(len(peaks))] + PEAK_ABOVE_MAX) + 1
-    clamped = min(max(wanted, round_.exponent - EXPONENT_STEP_MAX), round_.exponent + EXPONENT_STEP_MAX)
+        trusted_peak = peaks[-more_than_third(len(peaks))]
+        peak = min(peaks[-1], trusted_peak + PEAK_ABOVE_MAX)
+    clamped = min(max(peak + 1, round_.exponent - EXPONENT_STEP_MAX), round_.exponent + EXPONENT_STEP_MAX)
     return min(max(clamped, EXPONENT_MIN), EXPONENT_MAX)
 
 
@@ -395,10 +439,10 @@ def close_round(open_: OpenRound, model: Digest, next_exponent: int) -> None:
     open_.move(Phase.CLOSED)
     open_.job = replace(open_.job, model=model)
     emit(open_.context, "closed", open_.id, number, model.hex())
-    if finished is not None or (number == open_.terms.rounds and not is_evaluated(open_.context, open_.id)):
+    is_last = number == open_.terms.rounds and not is_evaluated(open_.context, open_.id)
+    if finished is not None or is_last:
         open_.job = mark_done(open_.context, open_.id, open_.terms, open_.job, number)
-        stopping = None if finished is None else open_.context.load(Stopping, stopping_key(open_.id))
-        if stopping is not None and stopping.training_round <= number:
+        if finished is not None and _was_stopped(open_):
             open_.job = replace(open_.job, reason=STOPPED)
         open_.save()
         return
@@ -407,3 +451,9 @@ def close_round(open_: OpenRound, model: Digest, next_exponent: int) -> None:
     open_.job = replace(open_.job, training_round=number + 1)
     open_round(open_.context, open_.id, open_.terms, open_.job, next_exponent)
     _take_early_commits(open_.context, open_.id)
+
+
+def _was_stopped(open_: OpenRound) -> bool:
+    """Whether the proposer of an exact job has asked for it to end by this round."""
+    stopping = open_.context.load(Stopping, stopping_key(open_.id))
+    return stopping is not None and stopping.training_round <= open_.round.training_round
