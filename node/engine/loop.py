@@ -1,7 +1,32 @@
-"""The event loop around the replica: it takes an input, calls `step`, and performs the effects in order.
+"""The event loop around the replica: it takes an input, calls `Replica.step`, and performs the effects in order.
 
-One task runs `Engine.run`. Its inputs come from the transport, the operator's calls and a timer. Messages of peers pass
-`Guard` first, which disconnects peers that misbehave. After a block is on disk, `on_commit` is called.
+The replica (`replica.py`) makes every decision about the ledger, but does no I/O. `Engine` does the I/O. One task runs
+`Engine.run`, so steps never overlap. Inputs come from peers, from this member's own calls, and from one timer, which is
+set to the replica's `wake_at`. Messages of peers pass `Guard` first, which disconnects peers that misbehave.
+
+Rules:
+
+- Effects are performed one at a time, and a write is awaited before the next effect starts.
+- `AppendVotes` syncs the exact bytes of signed messages to the vote log, a write-ahead log. It comes before the `Send`
+  of those messages, because a member that forgot a vote in a crash could sign a conflicting one.
+- A step's votes take one write into preallocated space and one sync. On ext4, a sync that extends the file takes
+  almost twice as long. The log is not truncated at each height, which saves another sync.
+- `CommitBlock` writes the block, its certificate, receipts, index and state changes in one SQLite transaction. The
+  replica's next input is `BlockStored`. Only then are the callers of `final` and the capabilities notified.
+
+Invariants:
+
+- No vote leaves this member before it is on disk.
+- The stored state is always the result of a whole block, never of a part of one.
+- The vote log may drop a height's votes only after that height's block is durable.
+
+What a failure discards:
+
+- If a vote or a block cannot be written, `run` raises `OSError` and discards the step's remaining effects. So a vote
+  that is not on disk is never sent.
+- A crash discards the queued inputs, the waiting callers and the replica's memory. The next run starts from the last
+  stored block and the vote log.
+- When a peer is banned, its queued messages are discarded.
 """
 
 import asyncio
@@ -111,7 +136,9 @@ class Engine:
         self._tick_due = False
         self._commands: deque[asyncio.Future[None]] = deque()
         self._admission: dict[Digest, list[asyncio.Future[SubmissionRefused | None]]] = {}
+        """The callers of `submit` that wait for the mempool's decision, by transaction."""
         self._finality: dict[Digest, list[asyncio.Future[TransactionRecord | SubmissionRefused]]] = {}
+        """The callers of `final` that wait for a block, by transaction."""
         self._own: dict[Digest, str] = {}
         """The calls of this member's pending transactions, for the log."""
         self._new_base: tuple[NewBase, asyncio.Future[bool]] | None = None
@@ -128,13 +155,12 @@ class Engine:
 
     def peer_broke(self, peer: OrgId, reason: str) -> None:
         """The transport closed the peer's stream because of a violation of the framing protocol."""
-        now_ms = self._clock.now().mono_ms
-        self._ban(self._guard.fault(peer, guard.BROKE_PROTOCOL_SCORE, reason, now_ms))
+        self._penalize(peer, guard.BROKE_PROTOCOL_SCORE, reason)
 
     def blame(self, peer: OrgId, reason: str) -> None:
         """Record that a peer sent invalid data on the bulk connection."""
         self._on_fault(peer, reason)
-        self._ban(self._guard.fault(peer, guard.FAULT_SCORE, reason, self._clock.now().mono_ms))
+        self._penalize(peer, guard.FAULT_SCORE, reason)
 
     def conduct(self, peer: OrgId) -> guard.Conduct | None:
         """The peer's faults since the start; None if there are none."""
@@ -144,13 +170,16 @@ class Engine:
         """The transport's `OnLink`."""
         self._put(LinkChanged(peer, up))
         if up:
-            self._ban(self._guard.linked(peer, self._clock.now().mono_ms))
+            cut = self._guard.linked(peer, self._clock.now().mono_ms)
+            self._ban(cut)
 
     async def submit(self, transactions: tuple[Transaction, ...]) -> list[SubmissionRefused | None]:
         """Give signed transactions to the mempool. Returns for each the refusal, or None if it was accepted."""
         loop = asyncio.get_running_loop()
-        waiters: list[asyncio.Future[SubmissionRefused | None]] = [loop.create_future() for _ in transactions]
-        for transaction, waiter in zip(transactions, waiters, strict=True):
+        waiters = []
+        for transaction in transactions:
+            waiter: asyncio.Future[SubmissionRefused | None] = loop.create_future()
+            waiters.append(waiter)
             self._admission.setdefault(transaction.id, []).append(waiter)
             self._own[transaction.id] = f"{transaction.body.contract}.{transaction.body.method}"
         self._put(Submitted(transactions))
@@ -210,28 +239,37 @@ class Engine:
         """Run until cancelled. Raises `OSError` if a vote or block cannot be written. Then it was not sent either."""
         try:
             now = self._clock.now()
-            await self._take(Started(), now)
+            await self._process(Started(), now)
             self._set_alarm(now)
             while True:
-                for _ in range(INPUTS_PER_TURN):
-                    if self._tick_due:
-                        self._tick_due = False
-                        item: Input = Tick()
-                    elif self._inbox:
-                        item = self._inbox.take()
-                    else:
-                        self._ready.clear()
-                        await self._ready.wait()
-                        continue
-                    now = self._clock.now()
-                    sent = await self._take(item, now)
-                    self._set_alarm(now)
-                    if sent:
-                        break
+                await self._run_turn()
                 await asyncio.sleep(0)
         finally:
             if self._alarm is not None:
                 self._alarm.cancel()
+
+    async def _run_turn(self) -> None:
+        """Process a bounded number of inputs, and stop early once there are messages for the transport to send."""
+        for _ in range(INPUTS_PER_TURN):
+            item = self._next_input()
+            if item is None:
+                self._ready.clear()
+                await self._ready.wait()
+                continue
+            now = self._clock.now()
+            sent = await self._process(item, now)
+            self._set_alarm(now)
+            if sent:
+                return
+
+    def _next_input(self) -> Input | None:
+        # The timer goes first, so that a flood of messages cannot delay a timeout.
+        if self._tick_due:
+            self._tick_due = False
+            return Tick()
+        if self._inbox:
+            return self._inbox.take()
+        return None
 
     def _put(self, item: OwnInput) -> None:
         self._inbox.put_own(item)
@@ -244,31 +282,34 @@ class Engine:
             return
         if self._alarm is not None:
             self._alarm.cancel()
-        self._alarm_at, self._alarm = wake_at, None
+        self._alarm = None
+        self._alarm_at = wake_at
         if wake_at is not None:
             after_s = max(0, wake_at - now.mono_ms) / 1000
             self._alarm = asyncio.get_running_loop().call_later(after_s, self._on_alarm)
 
     def _on_alarm(self) -> None:
         # The timer can fire slightly early. Then nothing is due yet, and it is set again.
-        self._alarm = self._alarm_at = None
+        self._alarm = None
+        self._alarm_at = None
         self._tick_due = True
         self._ready.set()
 
-    async def _take(self, item: Input, now: Instant) -> bool:
+    async def _process(self, item: Input, now: Instant) -> bool:
         """Process one input. Returns whether messages were sent, which should leave before the next input."""
         if isinstance(item, SnapshotApplied):
-            if not await self._replace():
+            if not await self._install_snapshot():
                 return False
             now = self._clock.now()
-        # Inputs, each with the block that it confirms, if any.
+        # Each `CommitBlock` adds a `BlockStored` input, paired with the block whose waiters it releases.
         inputs: deque[tuple[Input, CommitBlock | None]] = deque([(item, None)])
         sent = False
         while inputs:
-            given, written = inputs.popleft()
-            effects = self.replica.step(given, now=now)
-            if written is not None:
-                await self._notify(written)
+            step_input, stored = inputs.popleft()
+            effects = self.replica.step(step_input, now=now)
+            if stored is not None:
+                # This comes after the step, so that those who are notified see the replica at the new height.
+                await self._notify(stored)
             for effect in effects:
                 if isinstance(effect, Send):
                     self._transport.send(effect.peer, effect.message)
@@ -277,11 +318,13 @@ class Engine:
                     self._blame(effect, item)
                 elif isinstance(effect, CommitBlock):
                     await self._write(effect)
-                    now = self._clock.now()
-                    inputs.append((BlockStored(effect.certified.block.header.height), effect))
+                    now = self._clock.now()  # The write may have taken long.
+                    height = effect.certified.block.header.height
+                    inputs.append((BlockStored(height), effect))
                 elif isinstance(effect, Refused):
                     # After a snapshot, the transaction itself may be in a block that this member has never seen.
-                    self._refuse(effect, is_lost=effect.code in LOST and not isinstance(item, SnapshotApplied))
+                    is_lost = effect.code in LOST and not isinstance(item, SnapshotApplied)
+                    self._refuse(effect, is_lost=is_lost)
                 else:
                     await self._perform(effect)
         if isinstance(item, SnapshotApplied):
@@ -290,7 +333,7 @@ class Engine:
             _resolve(self._commands.popleft(), None)
         return sent
 
-    async def _replace(self) -> bool:
+    async def _install_snapshot(self) -> bool:
         """Install the snapshot's state if it is still useful, and return whether that was done."""
         if self._new_base is None:
             return False
@@ -308,10 +351,18 @@ class Engine:
         return replaced
 
     def _blame(self, fault: PeerFault, item: Input) -> None:
-        passed_on = isinstance(item, PeerSent) and guard.kind_of(item.message) == guard.TRANSACTIONS
-        score = guard.PASSED_ON_SCORE if passed_on else guard.FAULT_SCORE
+        score = guard.FAULT_SCORE
+        if isinstance(item, PeerSent) and guard.kind_of(item.message) == guard.TRANSACTIONS:
+            # The peer may only have relayed another member's transaction.
+            score = guard.PASSED_ON_SCORE
         self._on_fault(fault.peer, fault.reason)
-        self._ban(self._guard.fault(fault.peer, score, fault.reason, self._clock.now().mono_ms))
+        self._penalize(fault.peer, score, fault.reason)
+
+    def _penalize(self, peer: OrgId, score: float, reason: str) -> None:
+        """Add to the peer's fault score, and ban it if the guard says so."""
+        now_ms = self._clock.now().mono_ms
+        cut = self._guard.fault(peer, score, reason, now_ms)
+        self._ban(cut)
 
     def _ban(self, cut: guard.Cut | None) -> None:
         if cut is not None:
@@ -331,26 +382,32 @@ class Engine:
                 self._on_evidence(first, second)
             case FlushBlocks():
                 await self._store.sync()
-            case ProgressReceived(peer, heard):
-                self._on_heard(peer, heard)
+            case ProgressReceived(peer, progress):
+                self._on_heard(peer, progress)
             case SubmissionAccepted(id_):
                 for waiter in self._admission.pop(id_, []):
                     _resolve(waiter, None)
 
     def _refuse(self, refused: Refused, *, is_lost: bool) -> None:
+        """Report a transaction that the mempool rejected at once, or dropped after admitting it."""
         refusal = SubmissionRefused(refused.code, refused.reason)
+        call = self._own.pop(refused.transaction, None)
         submitters = self._admission.pop(refused.transaction, [])
-        if (call := self._own.pop(refused.transaction, None)) is not None and not submitters:
+        if submitters:
+            for waiter in submitters:
+                _resolve(waiter, refusal)
+            return
+        # `submit` has already returned, so the log is the only place to say why the transaction is gone.
+        if call is not None:
             event = "transaction expired" if refused.code == "expired" else "transaction dropped"
             structlog.get_logger().warning(event, transaction=refused.transaction.hex(), call=call, code=refused.code)
-        for waiter in submitters:
-            _resolve(waiter, refusal)
-        if is_lost and not submitters:
+        if is_lost:
             for included in self._finality.get(refused.transaction, ()):
                 _resolve(included, refusal)
 
     async def _write(self, block: CommitBlock) -> None:
         await self._store.commit(block.certified, block.receipts, block.writes, durable=block.durable)
+        # Until the block is durable, a power loss could take this member back to a height at which it has voted.
         if block.durable:
             await self._vote_log.forget(block.certified.block.header.height)
 

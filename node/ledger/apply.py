@@ -1,7 +1,37 @@
-"""Builds and executes blocks: checks and runs their transactions, and computes the header.
+"""The ledger's state transition: executes a block's transactions on the parent's state, and computes the header.
 
-Both use the same code, so that a proposer and the other members cannot get different results. Nothing is written to the
-store: the result contains the writes.
+The proposer calls `build_block`, and every other member calls `execute_block`. Both run `_Execution`, so they cannot
+get different results. It has three steps:
+
+1. `begin_block` applies queued changes of members, which take effect at the next height.
+2. `include` checks each transaction, and runs its contract method in `run_transaction`.
+3. `finish` stores the used nonces, activates a protocol upgrade that has passed, and computes the header with the
+   Merkle roots of the transactions, the state and the receipts.
+
+Rules:
+
+- A transaction may be included if it is for this chain, its sender may sign, it has not expired at the block's time,
+  its nonce is unused and in the window, its signature is valid, and it fits the limits of a transaction and a block.
+- Each included transaction uses up its nonce and gets a receipt, whether the contract accepts or rejects it.
+- A block is valid if it follows its parent, has a later time, carries the parent's certificate (above height 1), holds
+  only transactions that may be included, and has exactly the header that executing them gives.
+- `check_transaction` is the mempool's check for admission. It runs no contract, so it promises no outcome.
+
+Invariants:
+
+- Execution is deterministic. It depends only on the parent's state and the block, and its only clock is the block's
+  time. So members that commit the same blocks have the same state and receipts, and each header proves it.
+- Nothing is written to the store. The writes collect in an `Overlay`, and are returned for the engine to commit.
+
+What a failure discards:
+
+- `Rejected`: the transaction's writes and events. It stays in the block, and its receipt gives the reason.
+- A bug in a contract (`_FAULTS`): the same, with the code `contract-failed` at every member. Otherwise one bug would
+  let any member crash every daemon.
+- `Unacceptable`: the transaction, if a block is being built. A received block that contains it is invalid.
+- `InvalidBlock`: the whole block, with all its writes.
+- `DecodeError` from the stored state: this member's database is damaged. The error propagates, so that the member stops
+  instead of voting for a wrong result.
 """
 
 from collections.abc import Iterable, Mapping
@@ -95,19 +125,22 @@ def build_block(
     Stops when the block has as many transactions as the chain or `transactions_max` allow.
     """
     over_budget: set[tuple[OrgId, str, str]] = set()
-    execution = _Execution(reader, position, max(position.time_ms, system.head(reader).time_ms + 1), verify)
+    # Block time must increase, even if the proposer's clock is behind the parent's time.
+    time_ms = max(position.time_ms, system.head(reader).time_ms + 1)
+    execution = _Execution(reader, position, time_ms, verify)
     for transaction in candidates:
         if execution.is_full or execution.count == transactions_max:
             break
         body = transaction.body
-        if (body.org, body.contract, body.method) in over_budget:
+        call = (body.org, body.contract, body.method)
+        if call in over_budget:
             continue
         try:
             execution.include(transaction)
         except Unacceptable as error:
             if error.code == BUDGET_SPENT:
                 # Skip similar transactions by the same member, or a thousand of them might be executed in vain.
-                over_budget.add((body.org, body.contract, body.method))
+                over_budget.add(call)
     return execution.finish(position.last_certificate)
 
 
@@ -147,9 +180,10 @@ def check_transaction(
     `members` is the set at the next height. Limits per block are checked when a block is built.
     """
     body = transaction.body
-    right = _check_body(chain, time_ms, signing_right(reader, members, body.org, time_ms), transaction)
-    if refusal := system.nonce_window(reader, body.org).refusal(body.nonce):
-        raise Unacceptable(*refusal)
+    right = signing_right(reader, members, body.org, time_ms)
+    right = _check_body(chain, time_ms, right, transaction)
+    window = system.nonce_window(reader, body.org)
+    _check_nonce(window, body.nonce)
     contract = CONTRACTS.get(body.contract)
     if contract is None:
         raise Unacceptable("unknown-contract", NO_CONTRACT)
@@ -177,7 +211,9 @@ def companions(reader: StateReader, transaction: Transaction) -> frozenset[OrgId
     """Members expected to submit the same call soon (`Method.companions`); None if the transaction must not wait."""
     body = transaction.body
     contract = CONTRACTS.get(body.contract)
-    method = None if contract is None else contract.methods.get(body.method)
+    if contract is None:
+        return None
+    method = contract.methods.get(body.method)
     if method is None or method.companions is None:
         return None
     try:
@@ -207,7 +243,7 @@ def run_transaction(
     except Rejected as refused:
         return Receipt(transaction.id, False, refused.code, refused.reason, ())
     except DecodeError:
-        raise
+        raise  # `_call` has handled a bad payload, so this came from the stored state.
     except _FAULTS:
         return Receipt(transaction.id, False, "contract-failed", CONTRACT_FAILED, ())
     state.take(savepoint)
@@ -254,23 +290,26 @@ class _Execution:
 
     def include(self, transaction: Transaction) -> None:
         """Execute a transaction. Changes nothing if it raises `Unacceptable`."""
-        body, limits = transaction.body, self._position.parameters
-        right = _check_body(self._position.chain, self._time_ms, self._right(body.org), transaction)
-        if self._counts.get(body.org, 0) >= limits.organisation_transactions_max:
+        body = transaction.body
+        limits = self._position.parameters
+        right = self._right(body.org)
+        right = _check_body(self._position.chain, self._time_ms, right, transaction)
+        sender_count = self._counts.get(body.org, 0)
+        if sender_count >= limits.organisation_transactions_max:
             raise Unacceptable(
                 "quota",
                 f"{body.org} is at its limit of transactions per block ({limits.organisation_transactions_max}).",
             )
         if self._bytes + len(transaction.encoded) > limits.block_bytes_max:
             raise Unacceptable("block-full", f"The block would exceed its limit of {limits.block_bytes_max} bytes.")
-        window = self._windows.get(body.org) or system.nonce_window(self._reader, body.org)
-        if refusal := window.refusal(body.nonce):
-            raise Unacceptable(*refusal)
+        window = self._window(body.org)
+        _check_nonce(window, body.nonce)
         _check_signature(right, transaction, self._verify)
         self._frame.budget.begin()
         receipt = run_transaction(self._overlay, CONTRACTS, self._frame, transaction)
+        # A rejected transaction uses up its nonce too, or anybody could replay it once it would succeed.
         self._windows[body.org] = window.using(body.nonce)
-        self._counts[body.org] = self._counts.get(body.org, 0) + 1
+        self._counts[body.org] = sender_count + 1
         self._bytes += len(transaction.encoded)
         self._transactions.append(transaction)
         self._receipts.append(receipt)
@@ -281,13 +320,21 @@ class _Execution:
             self._rights[org] = signing_right(self._reader, self._position.members, org, self._time_ms)
         return self._rights[org]
 
+    def _window(self, org: OrgId) -> NonceWindow:
+        """The organisation's used nonces, including those of this block so far."""
+        if org in self._windows:
+            return self._windows[org]
+        return system.nonce_window(self._reader, org)
+
     def finish(self, last_certificate: Certificate | None) -> Executed:
         """Compute the header, and return the block with its writes."""
-        position, overlay = self._position, self._overlay
+        position = self._position
+        overlay = self._overlay
         for org, window in self._windows.items():
             overlay.put(system.nonce_key(org), encode(window))
         end_block(overlay)
-        overlay.put(system.HEAD_KEY, encode(Head(position.height, self._time_ms)))
+        head = Head(position.height, self._time_ms)
+        overlay.put(system.HEAD_KEY, encode(head))
         changes = overlay.changes()
         tree = updated(self._reader, changes)
         header = Header(
@@ -306,9 +353,8 @@ class _Execution:
             author=position.author,
         )
         block = Block(header, tuple(self._transactions), last_certificate)
-        return Executed(
-            block, tuple(self._receipts), Writes(tuple(changes), tree.pages, tree.top_levels), self._next_members
-        )
+        writes = Writes(tuple(changes), tree.pages, tree.top_levels)
+        return Executed(block, tuple(self._receipts), writes, self._next_members)
 
 
 _RESULTS = (
@@ -357,6 +403,13 @@ def _check_body(chain: Digest, time_ms: int, right: SigningRight | None, transac
     return right
 
 
+def _check_nonce(window: NonceWindow, nonce: int) -> None:
+    refusal = window.refusal(nonce)
+    if refusal is not None:
+        code, reason = refusal
+        raise Unacceptable(code, reason)
+
+
 def _check_signature(right: SigningRight, transaction: Transaction, verify: Verifier) -> None:
     body = transaction.body
     if not verify(right.key, transaction.signed, transaction.signature):
@@ -389,14 +442,17 @@ def _check_last_certificate(reader: Readable, position: Position, block: Block, 
     certificate = block.last_certificate
     if block.header.last_certificate != certificate_digest(certificate):
         raise InvalidBlock("the block's last certificate does not match its header")
-    if (certificate is None) != (position.height == 1):
+    has_certificate = certificate is not None
+    needs_certificate = position.height != 1
+    if has_certificate != needs_certificate:
         raise InvalidBlock("a block must carry its parent's certificate if and only if its height is above 1")
     if certificate is None:
         return
     if certificate.height != position.height - 1 or certificate.block != position.parent:
         raise InvalidBlock("the certificate that the block carries is not for its parent")
     if certificate == position.last_certificate:
-        return
+        return  # This member verified the same signatures when it committed the parent.
     signers = system.quorums(reader).head
-    if reason := verify_final(position.chain, signers, certificate, verify):
+    reason = verify_final(position.chain, signers, certificate, verify)
+    if reason:
         raise InvalidBlock(f"invalid parent certificate: {reason}")

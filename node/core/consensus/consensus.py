@@ -1,22 +1,46 @@
-"""The consensus state machine: starts heights and dispatches inputs.
+"""The consensus state machine: the members agree on one block per height, by QBFT (Moniz, arXiv:2002.03613).
 
-The protocol is QBFT (Moniz, arXiv 2002.03613). Each height runs in rounds until a block is final:
+Of n members, f = (n - 1) // 3 may be offline or Byzantine. A quorum is 2n // 3 + 1 members, so any two quorums share an
+honest one. Each height runs in rounds, and the proposer rotates with the height and the round:
 
-1. Propose: the round's proposer broadcasts a block. The proposal also counts as its prepare.
-2. Prepare: each member executes the block and, if it is valid, broadcasts a prepare.
-3. Commit: on a quorum of prepares, a member locks on the block and broadcasts a commit.
-4. Decide: a quorum of commits in one round makes the block final.
-5. Round change: on a time-out, or when f + 1 members are in later rounds, a member broadcasts a round change. The next
-   proposer needs a quorum of them, and must re-propose the highest prepared block that they report.
+1. Propose: the round's proposer broadcasts a block.
+2. Prepare: each member executes the block, and broadcasts a prepare if it computes the same header.
+3. Commit: on a quorum of prepares, a member locks the block and broadcasts a commit.
+4. Decide: a quorum of commits in one round makes the block final. Those votes are its certificate.
+5. Round change: on a timeout, or when f + 1 members are in later rounds, a member broadcasts a round change, which
+   reports its lock. The next proposer needs a quorum of them, and must propose the block of the highest lock again.
 
-Every vote is written to the vote log before it is sent. Differences from the paper:
+This file starts heights, restores votes and dispatches inputs. Its base classes have the steps: `blocks` has 1 to 4,
+`rounds` has 5, and `messages` checks what peers send.
 
+Invariants:
+
+- A member signs at most one vote of each kind per round, and its round never decreases, even across a restart.
+- Honest members never decide different blocks at one height. If a quorum committed a block, every later quorum of round
+  changes includes an honest member that locked it, so no other block can be proposed.
+- Every signed message is in the vote log before it is sent. A prepare of round 0 is logged with its block, and a commit
+  with the block and its prepares.
+
+Differences from the paper:
+
+- A proposal is also its proposer's prepare (PBFT, section 4.2). This saves a message and a verification per member,
+  and two conflicting proposals are the same evidence as two conflicting prepares.
+- Above round 0, a timeout ends a round only once the member knows that a quorum has reached that round or a later one.
+  Until then it resends its messages. Timeouts double only up to a cap, so with independent timers one member could stay
+  a round ahead forever (PBFT, section 4.5.2).
 - A round change names the prepared block but does not carry it. A separate `PreparedBlock` goes to the next proposer,
-  the only member that needs it.
+  which could not propose the block again without its body.
 - A valid proposal of a later round moves a member into that round.
-- The timer of round 0 starts only when there is a reason for a block, so an idle network sends nothing.
-- Prepares of all members in round 0 make a block final without commits (the fast path of SBFT, Golan Gueta et al.,
-  arXiv 1804.01626).
+- The timer of round 0 starts only when there is a reason for a block, so an idle network sends no votes.
+- Prepares of all members in round 0 make a block final without commits. `blocks` describes this fast path.
+
+What a failure discards:
+
+- If the proposer dies or proposes an invalid block, the round times out. That discards its proposal, but no lock.
+- While no quorum is running, no block becomes final. Nothing that was final is lost.
+- A crash discards the votes received from peers, which send their current ones again when the link returns. The vote
+  log restores this member's round, its votes and every block that they may have made final. It resends the same bytes
+  instead of signing again.
 """
 
 from typing import assert_never
@@ -42,7 +66,7 @@ from node.core.consensus.inputs import (
 from node.core.consensus.justification import HeightContext
 from node.core.consensus.messages import Messages
 from node.core.consensus.status import HeightStatus, height_status
-from node.core.consensus.vote_signer import VoteSigner
+from node.core.consensus.vote_signer import Signed, VoteSigner
 
 
 class Consensus(Messages):
@@ -51,29 +75,33 @@ class Consensus(Messages):
     @property
     def round(self) -> int:
         """The current round of the current height."""
-        return 0 if self._height_state is None else self._height_state.round
+        if self._height_state is None:
+            return 0
+        return self._height_state.round
 
     @property
     def wake_at(self) -> int | None:
         """When the next `Tick` is due, in `mono_ms`; None if none is needed."""
-        return (
-            None
-            if self._height_state is None
-            else earliest(self._height_state.deadline_ms, self._height_state.commit_at_ms)
-        )
+        state = self._height_state
+        if state is None:
+            return None
+        return earliest(state.deadline_ms, state.commit_at_ms)
 
     @property
     def status(self) -> HeightStatus | None:
         """The state of the current height, for operators; None before the first `StartHeight`."""
-        return None if self._height_state is None else height_status(self._height_state)
+        if self._height_state is None:
+            return None
+        return height_status(self._height_state)
 
     @property
     def kept(self) -> int:
         """How many messages are in memory: at most a small multiple of the number of members."""
-        kept, state = len(self._early) + len(self._equivocations), self._height_state
+        count = len(self._early) + len(self._equivocations)
+        state = self._height_state
         if state is not None:
-            kept += len(state.prepares) + len(state.commits) + len(state.round_changes) + len(state.evidence)
-        return kept
+            count += len(state.prepares) + len(state.commits) + len(state.round_changes) + len(state.evidence)
+        return count
 
     def step(self, input: Input, *, now: Instant) -> list[Effect]:
         """Process one input. The caller performs the effects in order."""
@@ -88,10 +116,12 @@ class Consensus(Messages):
             case MessageReceived(peer, message):
                 self._receive(peer, message)
             case DecidedElsewhere():
-                if self._height_state is not None:  # None: started halted, and no height has begun
+                # A member that started halted has not begun any height.
+                if self._height_state is not None:
                     self._height_state.end()
             case StatementForwarded(_, statement):
-                self._prove(self._equivocations.check_forwarded(statement))
+                proof = self._equivocations.check_forwarded(statement)
+                self._prove(proof)
             case SignFrom(height):
                 self._sign_from = height
                 self._rejoin()
@@ -121,61 +151,75 @@ class Consensus(Messages):
             self._chain, start.height, start.members, start.parent, start.parent_time_ms, self._verify
         )
         key = start.members.keys.get(self._org)
-        signer = None if key is None else self._keyring.signer(key)
-        self._height_state = HeightState(context, VoteSigner(self._org, self._chain, signer, start.height))
+        signer = None
+        if key is not None:
+            signer = self._keyring.signer(key)
+        vote_signer = VoteSigner(self._org, self._chain, signer, start.height)
+        self._height_state = HeightState(context, vote_signer)
         self._equivocations.begin(start.height, start.members)
         self._restore()
-        early, self._early = self._early, {}
+        # Faster peers may have sent messages for this height while this member was still at the previous one.
+        early = self._early
+        self._early = {}
         for (peer, _), message in early.items():
             self._receive(peer, message)
 
     def _restore(self) -> None:
+        """Continue the current height from what this member wrote to its vote log before a restart."""
         state = self._state
+        height = state.context.height
         # The log may hold votes of earlier heights, and of later ones if the ledger was restored from a backup.
-        mine = [message for message in self._restored if height_of(message) == state.context.height]
-        self._restored = tuple(message for message in self._restored if height_of(message) > state.context.height)
-        for message in mine:
+        logged = [message for message in self._restored if height_of(message) == height]
+        self._restored = tuple(message for message in self._restored if height_of(message) > height)
+        votes: list[Signed] = []
+        for message in logged:
             if isinstance(message, PreparedBlock):
                 if message.certificate.signatures:
                     state.lock = message
                 else:
+                    # A block without prepares was logged with this member's own prepare in round 0.
                     state.first = message
                 state.keep_evidence(self._org, message)
             else:
                 assert message.org == self._org, "the vote log holds this member's own messages"
                 state.signer.restore(message)
-        state.round = max((m.round for m in mine if not isinstance(m, PreparedBlock)), default=0)
-        if not mine or not self._is_voter:
+                votes.append(message)
+        state.round = max((vote.round for vote in votes), default=0)
+        if not logged or not self._is_voter:
             return
         state.deadline_ms = self._now.mono_ms + self._timeout_ms(state.round)
         if state.claimed is not None:
+            # The result of executing the block was only in memory, and deciding the block needs it.
             self._effects.append(ExecuteBlock(state.claimed.block))
-        for message in mine:
-            if not isinstance(message, PreparedBlock):
-                self._receive(self._org, message)
+        # This member's own votes count towards its quorums.
+        for vote in votes:
+            self._receive(self._org, vote)
 
     def _rejoin(self) -> None:
         """Take part again after this member was not allowed to sign, possibly in the middle of a height."""
-        if self._height_state is None or self._height_state.decided or not self._is_voter:
+        state = self._height_state
+        if state is None or state.decided or not self._is_voter:
             return
-        target = self._height_state.round_changes.supported_above(
-            self._height_state.round, self._members.faults_max + 1
-        )
-        if target is not None:
+        faults_max = self._members.faults_max
+        later_round = state.round_changes.supported_above(state.round, faults_max + 1)
+        if later_round is not None:
             # f + 1 members changed the round while this one was not allowed to sign.
-            self._change_round(target)
-        elif len(self._height_state.active) > self._members.faults_max:
+            self._change_round(later_round)
+        elif len(state.active) > faults_max:
+            # At least one of the active members is honest, so there is a reason for a block.
             self._start_timer()
         self._advance()
         self._try_propose()
 
     def _resend(self, peer: OrgId) -> None:
-        if self._height_state is None or self._height_state.decided or peer not in self._members.keys:
-            return
+        """Send this round's messages to a peer that has just connected, and may have missed them."""
         state = self._height_state
-        change = state.signer.signed(VoteKind.ROUND_CHANGE)
+        if state is None or state.decided or peer not in self._members.keys:
+            return
+        round_change = state.signer.signed(VoteKind.ROUND_CHANGE)
         proposer = self._members.proposer(state.context.height, state.round)
-        if change is not None and state.claimed is not None and proposer == peer:
+        if round_change is not None and state.claimed is not None and proposer == peer:
+            # The proposer needs the body of the block that the round change names.
             self._effects.append(SendTo(peer, state.claimed))
         for kind in (VoteKind.ROUND_CHANGE, VoteKind.PREPARE, VoteKind.COMMIT):
             message = state.signer.signed(kind)

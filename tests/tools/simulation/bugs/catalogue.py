@@ -116,8 +116,8 @@ BUGS: tuple[Bug, ...] = (
     Bug(
         "a locked member commits again",
         _BLOCKS,
-        "if state.signer.signed(VoteKind.COMMIT) is None and self._lock(proposed):",
-        "if self._lock(proposed):",
+        "if state.signer.signed(VoteKind.COMMIT) is None:\n                committed =",
+        "if True:\n                committed =",
     ),
     Bug(
         "a vote of an old block fits any block",
@@ -150,13 +150,13 @@ BUGS: tuple[Bug, ...] = (
     Bug(
         "proposals are not written",
         _BLOCKS,
-        "self._effects.append(PersistVotes((*self._keep_first(block), proposal)))",
+        "first_block = self._keep_first(block)\n        self._effects.append(PersistVotes((*first_block, proposal)))",
         "pass",
     ),
     Bug(
         "prepares are not written",
         _BLOCKS,
-        "self._effects.append(PersistVotes((*self._keep_first(proposed), prepare)))",
+        "first_block = self._keep_first(block)\n        self._effects.append(PersistVotes((*first_block, prepare)))",
         "pass",
     ),
     Bug(
@@ -170,7 +170,7 @@ BUGS: tuple[Bug, ...] = (
     Bug(
         "a restart begins at round 0",
         _HEIGHTS,
-        "state.round = max((m.round for m in mine if not isinstance(m, PreparedBlock)), default=0)",
+        "state.round = max((vote.round for vote in votes), default=0)",
         "state.round = 0",
     ),
     Bug(
@@ -338,8 +338,8 @@ BUGS: tuple[Bug, ...] = (
     Bug(
         "a parent's certificate is not checked",
         _APPLY,
-        "if reason := verify_final(position.chain, signers, certificate, verify):",
-        "if reason := None:",
+        "reason = verify_final(position.chain, signers, certificate, verify)",
+        "reason = None",
     ),
     Bug("results are not compared", _APPLY, "if getattr(header, field) != getattr(computed, field):", "if False:"),
     Bug(
