@@ -1,4 +1,16 @@
-"""The `lepton` command line. `main` is the entry point, and the commands are in packages by topic."""
+"""The `lepton` command line. `main` is the entry point, and the commands are in packages by topic.
+
+- `admin`: the commands that set up, monitor and back up a member.
+- `networks`: `lepton network`.
+- `ledger`: the commands that read, audit and maintain the ledger.
+- `datasets`: `lepton data` and `lepton schema`.
+- `consent`: the commands that permit, limit and end the use of a member's data.
+- `jobs`, `models`: `lepton job`, `lepton simulate` and `lepton model`.
+- `studies`, `statistics`: `lepton study` and `lepton stats`.
+- `compute`: `lepton task`, `lepton resource` and `lepton program`.
+- `local`: `lepton spawn` and `lepton practice`.
+- `remote`: working with a member from another machine.
+"""
 
 import os
 import signal

@@ -5,4 +5,6 @@
 algorithm against the training contract in memory (`contract`), and `baselines` does so for each site alone. Everything
 that these processes print reaches the client through `console`. The client and the host exchange a `request` and a
 `result`.
+
+`rehearsal` runs a study on several tables of one machine, also without daemons: `lepton.rehearse`.
 """
