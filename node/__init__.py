@@ -4,8 +4,13 @@
 """
 
 import os
+import sys
 
-__version__ = "0.7.0"
+from node.base.earlier_paths import AliasImporter
+
+__version__ = "0.8.0"
+
+sys.meta_path.insert(0, AliasImporter())
 
 # The learner's process is started by fork and exec. gRPC's fork handlers abort some of those children, and it reads
 # this when it is first imported: so it is said before anything of ours can import it.

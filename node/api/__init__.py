@@ -14,9 +14,10 @@ Terms used throughout:
 - *motion*: a proposed change to the network, on which the members vote.
 """
 
-from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed
+from node.api.errors import EXCEPTION_MODULES, InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, exception_class
 from node.api.member import Member
 from node.api.session import Question, Review
+from node.base.errors import ExplainedError
 from node.base.ownership import whose
 from node.edge.databases import DatabaseError
 from node.edge.rpc import (
@@ -49,3 +50,11 @@ __all__ = [
     "Review",
     "whose",
 ]
+__all__ += sorted(EXCEPTION_MODULES.keys() - set(__all__))
+
+
+def __getattr__(name: str) -> type[ExplainedError]:
+    """Import the other exceptions on first use, because their modules would slow down every command."""
+    if name not in EXCEPTION_MODULES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return exception_class(name)

@@ -9,11 +9,45 @@ DatabaseError            a database source cannot be reached, or its SQL query f
 QueryPending             a statistical query has not finished yet
 QueryFailed              a statistical query ended without a result
 └── QueryBlocked         a disclosure rule stopped it
+
+`node.api` also exports the errors of other packages that the client raises, such as `LearnerError`.
 """
+
+from importlib import import_module
+from typing import Final
 
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.edge.rpc import OperatorError, Outcome
+
+EXCEPTION_MODULES: Final = {
+    "AnalyticsError": "node.analytics.errors",
+    "DaemonRefused": "node.edge.rpc",
+    "DaemonUnreachable": "node.edge.rpc",
+    "Forbidden": "node.api.remote.errors",
+    "InvalidArgument": "node.api.errors",
+    "JobFileError": "node.app.authoring.files.jobfile",
+    "LearnerError": "node.base.ml.ports",
+    "ModelCardError": "node.app.documents.modelcard",
+    "NeedsServer": "node.api.remote.errors",
+    "OperatorError": "node.edge.rpc",
+    "ProgramRefused": "node.app.tasks.allowlist",
+    "RemoteError": "node.api.remote.errors",
+    "RulesFileError": "node.app.authoring.files.rules.errors",
+    "StudyFileError": "node.app.authoring.files.studyfile",
+    "Unauthorized": "node.api.remote.errors",
+    "Unprovable": "node.ledger.errors",
+}
+"""Where the exceptions that take only a text are defined. Some are slow to import.
+
+`node.api` exports each of them, and a remote client raises the one that the server's reply names.
+"""
+
+
+def exception_class(name: str) -> type[ExplainedError]:
+    """Import one of the exceptions in `EXCEPTION_MODULES`."""
+    exception: type[ExplainedError] = getattr(import_module(EXCEPTION_MODULES[name]), name)
+    return exception
 
 
 class InvalidArgument(ExplainedError):

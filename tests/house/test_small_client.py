@@ -50,9 +50,9 @@ member = lepton.connect("https://127.0.0.1:1", token="unused")
 for name in "data studies stats jobs models model_cards programs privacy approvals permits audit linkages".split():
     getattr(member, name)
 member.agreements, member.requests, member.sharing, member.contracts, member.tasks, member.resources
-from node.api.remote.errors import _MODULES
-for module in _MODULES.values():
-    __import__(module)
+from node.api import *
+from node.ml.ports import LearnerError as earlier
+assert earlier is LearnerError
 seen["typo"] = "pip install" in run("job", "lst")
 seen["predict"] = refusal(lambda: member.models.predict("model.safetensors", "rows.csv"))
 seen["folder"] = refusal(lambda: lepton.connect("north"))

@@ -3,28 +3,10 @@
 A server that cannot be reached raises `DaemonUnreachable`, as a stopped daemon does.
 """
 
-from importlib import import_module
-from typing import Final
-
-from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed
+from node.api.errors import EXCEPTION_MODULES, InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, exception_class
 from node.api.http import shapes
 from node.base.errors import ExplainedError
 from node.edge.rpc import OperatorError, Outcome
-
-_MODULES: Final = {
-    **dict.fromkeys(("DaemonRefused", "DaemonUnreachable", "OperatorError"), "node.edge.rpc"),
-    **dict.fromkeys(("Forbidden", "Unauthorized"), __name__),
-    "AnalyticsError": "node.analytics.errors",
-    "InvalidArgument": "node.api.errors",
-    "JobFileError": "node.app.authoring.files.jobfile",
-    "LearnerError": "node.base.ml.ports",
-    "ModelCardError": "node.app.documents.modelcard",
-    "ProgramRefused": "node.app.tasks.allowlist",
-    "RulesFileError": "node.app.authoring.files.rules.errors",
-    "StudyFileError": "node.app.authoring.files.studyfile",
-    "Unprovable": "node.ledger.errors",
-}
-"""Where the exceptions that take only a message are defined. Some are slow to import."""
 
 
 class RemoteError(OperatorError):
@@ -66,5 +48,6 @@ def exception_of(error: shapes.Error) -> ExplainedError:
         return InvalidArgument(message)
     if kind == "QueryFailed":
         return QueryFailed(error.get("query", ""), message)
-    exception: type[ExplainedError] = getattr(import_module(_MODULES[kind]), kind) if kind in _MODULES else RemoteError
-    return exception(message)
+    if kind in EXCEPTION_MODULES:
+        return exception_class(kind)(message)
+    return RemoteError(message)

@@ -13,6 +13,7 @@ from typer.testing import CliRunner
 
 import lepton
 from node.api import DaemonUnreachable, InvalidArgument, Member
+from node.api.errors import EXCEPTION_MODULES
 from node.api.remote import NeedsServer, RemoteError, RemoteMember, Unauthorized, connection, errors
 from node.api.remote.logins import logins_file, server_url
 from node.app.operations.table import remote_commands
@@ -196,7 +197,7 @@ async def test_an_interrupted_query_is_named():
     assert f"lepton stats cancel {QUERY[:8]}" in said[-1]
 
 
-@pytest.mark.parametrize("kind", errors._MODULES)
+@pytest.mark.parametrize("kind", [kind for kind in EXCEPTION_MODULES if kind != "NeedsServer"])
 def test_each_known_error_is_raised_as_itself(kind):
     error = errors.exception_of({"type": kind, "message": "why"})
     assert (type(error).__name__, str(error), isinstance(error, ExplainedError)) == (kind, "why", True)
