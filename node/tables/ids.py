@@ -257,7 +257,10 @@ def _spelling(text: str) -> str:
 
 
 def _resembling(ids: Sequence[str], texts: Iterable[str]) -> list[str]:
-    """The texts that may be another spelling of an id. This must cover what `node.analytics.linkage` takes for the same text."""
+    """The texts that may be another spelling of an id.
+
+    This must cover what `node.analytics.linkage` takes for the same text.
+    """
     keys = {id_key(_bare(id_)) for id_ in ids}
     loose = {_loose(id_) for id_ in ids}
     return sorted(text for text in texts if id_key(_bare(text)) in keys or _loose(text) in loose)

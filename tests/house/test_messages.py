@@ -9,15 +9,15 @@ from node.cli.remote.commands import SUGGESTED_COMMANDS
 from tests.tools.message_templates import SOURCE
 
 STUDY_CODE = re.compile(
-    r"analytics/|api/(stud|stats|local_stats|quer|spending)|app/daemon/(studies/|data_choice)"
-    r"|app/folder/study_choices|authoring/files/studyfile"
+    r"analytics/(?!linkage/)|api/(stud|stats|local_stats|quer|spending)|app/daemon/(studies/|data_choice)"
+    r"|app/folder/study_choices|app/authoring/files/studyfile"
 )
 """Here, options must be marked too. Commands must be marked everywhere."""
 
 # Each entry is the start of `path:name`, where the name is that of a function or a constant.
 FROZEN = (
     "ledger/",
-    "documents/",
+    "app/documents/",
     "core/permits/gate.py",
     "app/daemon/studies/agent.py:DATA_UNUSABLE",
     "analytics/reports/",
@@ -36,15 +36,15 @@ FROZEN = (
 NOT_MESSAGES = (
     "analytics/data/amending.py:amend",
     "analytics/data/cohort_choice.py:_amendment",
-    "common/query_text.py",
+    "app/text/query_text.py",
     "app/tasks/allowlist.py:DISCARD_NOTE",
-    "authoring/drafts/templates.py",
-    "authoring/files/studyfile.py:_TERMS",
-    "authoring/files/studyfile.py:_ROW_UNIT",
-    "authoring/files/studyfile.py:_FREE_COHORTS",
+    "app/authoring/drafts/templates.py",
+    "app/authoring/files/studyfile.py:_TERMS",
+    "app/authoring/files/studyfile.py:_ROW_UNIT",
+    "app/authoring/files/studyfile.py:_FREE_COHORTS",
     "learning/script/session.py:_ENDINGS",
     "learning/spec/families.py",
-    "local/",
+    "app/practice/",
     "web/notifications/",
 )
 """Parts of command lines, file contents, logs, and texts that no remote user gets."""

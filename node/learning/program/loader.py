@@ -1,6 +1,7 @@
 """Loads a program, calls its functions and validates their results.
 
-This executes untrusted code. A process that runs another member's program must be sandboxed by `node.base.sandbox.sandbox`.
+This executes untrusted code. A process that runs another member's program must be sandboxed by
+`node.base.sandbox.sandbox`.
 """
 
 import hashlib

@@ -62,7 +62,7 @@ def _configuration(root: Path) -> dict[str, Any]:
     for headings, pages in navigation(root).items():
         menus[headings] = [{title: path} for title, path in pages.items()]
         menus[headings[:-1]].append({headings[-1]: menus[headings]})
-        # The architecture overview lists these, not the index.
+        # The index of the internals lists these, not that of the manual.
         if headings[-1] == "Internals":
             menus[headings] += sorted(path.relative_to(root).as_posix() for path in root.glob("docs/internals/*.md"))
     schemes = (("light", "default"), ("dark", "slate"))
