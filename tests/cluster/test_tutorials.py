@@ -45,7 +45,6 @@ def rows_in(path):
         return list(csv.DictReader(file))
 
 
-@pytest.mark.tier("release")
 def test_table(follow, tmp_path):
     # Members choose their validation rows secretly, and with them the best round.
     follow("table.md", Transcript(tolerance=0.04, varying="^(round|Saved to)"))
@@ -56,7 +55,6 @@ def test_table(follow, tmp_path):
     assert sum(hits) / len(hits) > 0.7
 
 
-@pytest.mark.tier("release")
 def test_forecast(follow, tmp_path):
     follow("forecast.md", Transcript(tolerance=0.02))
 
@@ -67,7 +65,6 @@ def test_forecast(follow, tmp_path):
     assert "station DL-LGA" in (tmp_path / "forecast.svg").read_text()
 
 
-@pytest.mark.tier("release")
 @pytest.mark.usefixtures("forked_programs")
 def test_script(follow, tmp_path):
     # A script gets new seeds in each run.
@@ -87,7 +84,6 @@ def test_study(follow, tmp_path):
     assert (tmp_path / "odds.svg").read_text() == shown.read_text(), "to update it, set LEPTON_RECORD=1"
 
 
-@pytest.mark.tier("release")
 @pytest.mark.timeout(900)
 def test_bank_scores_two_months_with_two_insurers(tmp_path, tools):
     reader, demo = Reader(tools.Site(tmp_path, ())), tmp_path / "demo"
@@ -115,7 +111,6 @@ def test_bank_scores_two_months_with_two_insurers(tmp_path, tools):
     tools.assert_clean({log.parent.name: log.read_text() for log in demo.glob("*/daemon.log")})
 
 
-@pytest.mark.tier("release")
 def test_the_manual_counts_shared_patients(tmp_path, tools):
     site = tools.Site(tmp_path, ("clinic", "hospital"))
     tables = {
@@ -137,7 +132,6 @@ def test_the_manual_counts_shared_patients(tmp_path, tools):
     tools.assert_clean(site.logs())
 
 
-@pytest.mark.tier("release")
 def test_network(tmp_path, tools):
     site = tools.Site(tmp_path, ("east", "north", "south", "west"))
     try:
@@ -169,7 +163,6 @@ def test_a_practice_network_takes_a_file_or_folder_for_each_member(tmp_path, too
     assert tools.lepton("practice", "stop", demo).stdout == "No member was running.\n"
 
 
-@pytest.mark.tier("release")
 def test_statement_settles_the_dispute(tmp_path, tools):
     reader, demo = Reader(tools.Site(tmp_path, ())), tmp_path / "demo"
     try:

@@ -1,4 +1,4 @@
-"""The deployment files agree with each other and with the command line. `scripts/test --suite containers` runs them."""
+"""The deployment files agree with each other and with the command line. `scripts/test --with containers` runs them."""
 
 import configparser
 import os

@@ -7,9 +7,8 @@
 | `power` | `scripts/search power` | cuts the power at every moment of a recorded run |
 | `soak` | `scripts/search soak` | runs real daemons under load, with faults |
 | `walk` | `scripts/walk` | types the commands of the manual |
-| `suites` | `scripts/test` | selects the tests of a suite, and prepares what they need |
+| `suites` | `scripts/test` | selects the tests of a tier, and prepares what they need |
 | `forking` | `scripts/test` | starts the tests' daemons, commands and workers from a fork server |
-| `bench` | `scripts/bench` | measures speed and memory |
 
 The modules are helpers that these packages and the tests share. Tools for people who write tests against Lepton are in
 `node.testing`.

@@ -12,7 +12,7 @@ def in_release(*values: Any, id: str | None = None) -> Any:
 
 
 def sample(variants: Iterable[Any], *kept: Any) -> list[Any]:
-    """All variants of one parameter. Those in `kept` stay in the test's tier, and the others are in the release tier."""
+    """All variants of one parameter. Those in `kept` stay in the test's tier, and the others move."""
     variants = list(variants)
     assert kept
     assert all(variant in variants for variant in kept)

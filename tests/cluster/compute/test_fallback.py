@@ -1,4 +1,7 @@
-"""`unconfined = true` on a machine without a working sandbox; tests/external/sandbox/test_fallback.py has the other case."""
+"""`unconfined = true` on a machine without a working sandbox.
+
+tests/external/sandbox/test_fallback.py has the other case.
+"""
 
 import subprocess
 import sys

@@ -1,4 +1,7 @@
-"""The memory limit of a task's program, without the sandbox; tests/external/sandbox/test_memory.py repeats this inside it."""
+"""The memory limit of a task's program, without the sandbox.
+
+tests/external/sandbox/test_memory.py repeats this inside it.
+"""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""Two people approve a study and a job without a terminal. `scripts/test --suite browser` runs it."""
+"""Two people approve a study and a job without a terminal. `scripts/test --with browser` runs it."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""The job pages of every kind of job, as a read-only user sees them. `scripts/test --suite browser` runs it."""
+"""The job pages of every kind of job, as a read-only user sees them. `scripts/test --with browser` runs it."""
 
 import asyncio
 import json

@@ -1,6 +1,6 @@
-"""The steps of docs/tutorials/data-protection.md. `scripts/test --suite browser` runs them.
+"""The steps of docs/tutorials/data-protection.md. `scripts/test --with browser` runs them.
 
-To retake the page's screenshots, run `LEPTON_RECORD=1 scripts/test --suite browser -k data_protection`.
+To retake the page's screenshots, run `LEPTON_RECORD=1 scripts/test --with browser -k data_protection`.
 """
 
 import asyncio

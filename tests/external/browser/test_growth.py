@@ -1,4 +1,4 @@
-"""An open page doesn't grow, however much happens. `scripts/test --suite browser` runs it."""
+"""An open page doesn't grow, however much happens. `scripts/test --with browser` runs it."""
 
 import asyncio
 import re

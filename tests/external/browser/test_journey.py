@@ -1,4 +1,4 @@
-"""The whole way in a browser, by clicks alone. `scripts/test --suite browser` runs it."""
+"""The whole way in a browser, by clicks alone. `scripts/test --with browser` runs it."""
 
 import asyncio
 import hashlib

@@ -1,4 +1,4 @@
-"""A program's job from review to result: its source, data, log and models. `scripts/test --suite browser` runs it."""
+"""A program's job from review to result: its source, data, log and models. `scripts/test --with browser` runs it."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""A study from approval to a downloaded result. `scripts/test --suite browser` runs it."""
+"""A study from approval to a downloaded result. `scripts/test --with browser` runs it."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The page of a study that is not exclusive, and an owner's consent on it. `scripts/test --suite browser` runs it."""
+"""The page of a study that is not exclusive, and an owner's consent on it. `scripts/test --with browser` runs it."""
 
 import pytest
 

@@ -30,7 +30,7 @@ WORK = WorkRange(WorkProgram("test", "def run(item, data, config): return item")
 @pytest.fixture(autouse=True)
 def no_way_out():
     """This process is alone in its network: nothing here can reach an address that the mock made up."""
-    assert [name for _, name in socket.if_nameindex()] == ["lo"], "start this by scripts/test --suite clouds"
+    assert [name for _, name in socket.if_nameindex()] == ["lo"], "start this by scripts/test --with clouds"
 
 
 @pytest.fixture

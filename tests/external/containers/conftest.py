@@ -13,7 +13,7 @@ from tests.tools.podman import configure
 def _isolated(tmp_path_factory):
     own = os.readlink("/proc/self/ns/net")
     if os.environ.get("LEPTON_HOST_NETWORK", own) == own:
-        pytest.exit("run these tests with scripts/test --suite containers", 2)
+        pytest.exit("run these tests with scripts/test --with containers", 2)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     # Podman keeps its locks and network namespaces in these, whatever its store.
     for folder in ("/run", "/dev/shm"):

@@ -1,4 +1,4 @@
-"""`[learning] engine = "dask"` on a real scheduler with two workers. Run with scripts/test --suite dask."""
+"""`[learning] engine = "dask"` on a real scheduler with two workers. Run with scripts/test --with dask."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""The small client's packages and environments. Run these tests with scripts/test --suite laptop."""
+"""The small client's packages and environments. Run these tests with scripts/test --with laptop."""
 
 import subprocess
 import sys

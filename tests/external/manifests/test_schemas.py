@@ -1,4 +1,4 @@
-"""The manifests against Kubernetes' own OpenAPI schemas. Run with scripts/test --suite manifests."""
+"""The manifests against Kubernetes' own OpenAPI schemas. Run with scripts/test --with manifests."""
 
 import kubernetes_validate
 import pytest

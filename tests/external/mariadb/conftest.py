@@ -1,4 +1,4 @@
-"""The server of the tests that scripts/test --suite mariadb runs."""
+"""The server of the tests that scripts/test --with mariadb runs."""
 
 import pytest
 

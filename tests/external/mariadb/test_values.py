@@ -1,4 +1,4 @@
-"""The values and warnings of a real MariaDB or MySQL server. Run with scripts/test --suite mariadb."""
+"""The values and warnings of a real MariaDB or MySQL server. Run with scripts/test --with mariadb."""
 
 import datetime
 import json

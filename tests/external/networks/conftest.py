@@ -1,4 +1,4 @@
-"""Fixtures for `scripts/test --suite networks`, which runs these tests in network and mount namespaces of their own."""
+"""Fixtures for `scripts/test --with networks`, which runs these tests in network and mount namespaces of their own."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from tests.unit.edge.transport.conftest import parties  # noqa: F401
 def _isolated():
     own = os.readlink("/proc/self/ns/net")
     if os.environ.get("LEPTON_HOST_NETWORK", own) == own:
-        pytest.exit("run these tests with scripts/test --suite networks", 2)
+        pytest.exit("run these tests with scripts/test --with networks", 2)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 

@@ -1,4 +1,4 @@
-"""Installs the last commit as users do, and runs `lepton spawn` with it. Run with scripts/test --suite package.
+"""Installs the last commit as users do, and runs `lepton spawn` with it. Run with scripts/test --with package.
 
 This takes minutes, because each environment gets its own torch. With `-s`, it prints the wheel's files and size.
 """

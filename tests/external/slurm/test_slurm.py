@@ -1,4 +1,4 @@
-"""Jobs under a real Slurm, through dask-jobqueue. Run with scripts/test --suite slurm."""
+"""Jobs under a real Slurm, through dask-jobqueue. Run with scripts/test --with slurm."""
 
 import asyncio
 import json

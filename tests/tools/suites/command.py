@@ -84,7 +84,7 @@ def parse(words: Sequence[str], description: str = "") -> Plan:
     elif options.suite:
         tiers = up_to(options.suite)
     elif options.setup or _selects_tests(arguments):
-        tiers = up_to(setups[0].tier if setups[0].tier != QUICK else CI)
+        tiers = up_to(RELEASE if setups[0].tier == RELEASE else CI)
     else:
         tiers = (QUICK,)
     if options.skip_earlier:

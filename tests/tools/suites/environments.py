@@ -1,4 +1,4 @@
-"""What the suites need before pytest starts.
+"""What the setups need before pytest starts.
 
 Each public function returns the command that starts pytest, and may set variables for it. Extra packages go into
 build/, never into the project's environment: ordinary tests must show that Lepton works without them.

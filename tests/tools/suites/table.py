@@ -40,6 +40,13 @@ class Setup:
 PLAIN = Setup("none", "all other tests; those of databases need PostgreSQL, or are skipped", tier=QUICK, forks=True)
 _SETUPS = (
     Setup(
+        "integrations",
+        "Flower, Lightning and Transformers, and comparisons with statsmodels, lifelines, XGBoost and SHAP",
+        owns=("tests/external/flower", "tests/external/frameworks", "tests/external/oracles"),
+        tier=CI,
+        prepare=environments.integrations,
+    ),
+    Setup(
         "sandbox",
         "hostile and failing programs in the sandbox; needs bubblewrap",
         owns=("tests/external/sandbox",),
@@ -56,13 +63,6 @@ _SETUPS = (
         repeated_tiers=(QUICK,),
         tier=CI,
         options=("--device=mps",),
-    ),
-    Setup(
-        "integrations",
-        "Flower, Lightning and Transformers, and comparisons with statsmodels, lifelines, XGBoost and SHAP",
-        owns=("tests/external/flower", "tests/external/frameworks", "tests/external/oracles"),
-        tier=CI,
-        prepare=environments.integrations,
     ),
     Setup(
         "r",

@@ -1,7 +1,8 @@
 """The three tiers. A run of a tier includes the earlier ones.
 
-`@pytest.mark.tier("ci")` sets the tier of a module, a class, a test or a variant, and the innermost marker wins. Without
-a marker, the folder decides. Which tiers a file has can be seen in its text, so a run imports only the files that it needs.
+`@pytest.mark.tier("ci")` sets the tier of a module, a class, a test or a variant, and the innermost marker wins.
+Without a marker, the folder decides. A file's text shows which tiers it has, so a run imports only the files that it
+needs.
 """
 
 import re

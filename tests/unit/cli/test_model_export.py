@@ -1,4 +1,7 @@
-"""`model export` and `model features` for trees. tests/external/oracles/test_trees_export.py runs the results in XGBoost."""
+"""`model export` and `model features` for trees.
+
+tests/external/oracles/test_trees_export.py runs the results in XGBoost.
+"""
 
 import json
 

@@ -1,4 +1,7 @@
-"""Earlier fits and weights, in a rehearsal's workers. tests/external/r/propensity.R compares a whole analysis with R."""
+"""Earlier fits and weights, in a rehearsal's workers.
+
+tests/external/r/propensity.R compares a whole analysis with R.
+"""
 
 import numpy as np
 import pytest

@@ -1,4 +1,7 @@
-"""Each cause of a bubblewrap failure gets its own diagnosis. tests/external/sandbox/test_deployment.py provokes some."""
+"""Each cause of a bubblewrap failure gets its own diagnosis.
+
+tests/external/sandbox/test_deployment.py provokes some.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Values in MySQL's binary protocol. scripts/test --suite mariadb tests them against a real server."""
+"""Values in MySQL's binary protocol. scripts/test --with mariadb tests them against a real server."""
 
 import datetime
 import struct

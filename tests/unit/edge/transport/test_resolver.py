@@ -1,4 +1,4 @@
-"""Name resolution, with a replacement for the system's resolver. `scripts/test --suite networks` tests the real one."""
+"""Name resolution, with a replacement for the system's resolver. `scripts/test --with networks` tests the real one."""
 
 import asyncio
 import socket

@@ -1,4 +1,4 @@
-"""Congestion control for bulk data. `scripts/test --suite networks` runs whole transfers and jobs at 1 Mbit/s."""
+"""Congestion control for bulk data. `scripts/test --with networks` runs whole transfers and jobs at 1 Mbit/s."""
 
 import asyncio
 from collections import deque

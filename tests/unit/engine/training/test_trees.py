@@ -30,7 +30,7 @@ DEAD = "The training process was killed."
 
 
 def first_only(*cases):
-    """The other cases run with `--long`."""
+    """The other cases are in the release tier."""
     values = [case if isinstance(case, tuple) else (case,) for case in cases]
     return [pytest.param(*case, marks=[pytest.mark.tier("release")] if at else []) for at, case in enumerate(values)]
 

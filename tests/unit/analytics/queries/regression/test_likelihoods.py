@@ -1,4 +1,7 @@
-"""The rules of mixed, ordinal and overdispersed models. tests/external/r/test_likelihoods.py compares their fits with R's."""
+"""The rules of mixed, ordinal and overdispersed models.
+
+tests/external/r/test_likelihoods.py compares their fits with R's.
+"""
 
 import math
 

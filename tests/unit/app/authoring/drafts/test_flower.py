@@ -1,4 +1,4 @@
-"""The parts of the Flower adapter that work without Flower. scripts/test --suite integrations tests the rest."""
+"""The parts of the Flower adapter that work without Flower. scripts/test --with integrations tests the rest."""
 
 import copy
 import shutil
