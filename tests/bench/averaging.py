@@ -103,8 +103,7 @@ async def measure_peak(root: Path, kind: str, count: int, *, values: int = VALUE
 
 async def previous_code(root: Path) -> Path:
     """A folder with release 0.4.0 and its tools."""
-    paths = ("node", "tests/__init__.py", "tests/tools")
-    return await asyncio.to_thread(RELEASE_0_4.extract, root / RELEASE_0_4.commit, *paths)
+    return await asyncio.to_thread(RELEASE_0_4.extract_with_benchmarks, root / RELEASE_0_4.commit)
 
 
 def as_previous(raw: dict[str, float]) -> dict[str, float]:

@@ -48,8 +48,7 @@ POLL_S = 0.2
 async def measure_query_cpu(root: Path, count: int) -> list[Metric]:
     """`query_cpu_over_previous_at_20`. Raises `ExplainedError`."""
     tables = _write_tables([root / "tables" / org for org in sites(count)])
-    paths = ("node", "tests/__init__.py", "tests/tools")
-    previous = await asyncio.to_thread(RELEASE_0_5.extract, root / RELEASE_0_5.commit, *paths)
+    previous = await asyncio.to_thread(RELEASE_0_5.extract_with_benchmarks, root / RELEASE_0_5.commit)
     before = await _regression_with(previous, root / "previous", tables)
     now = await _regression_with(ROOT, root / "current", tables)
     return [ratio("query_cpu_over_previous_at_20", now["cpu_s"], before["cpu_s"], now | as_previous(before))]

@@ -1,6 +1,7 @@
 """Measures a regression on real daemons: `python -P query_cpu.py FOLDER FORMULA TABLE...` prints a JSON object.
 
 This file also runs with release 0.5.0 on the module search path, so it may use only what both versions have.
+That includes the earlier import path `node.local`.
 """
 
 import asyncio
@@ -13,10 +14,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import psutil
+from node.local.processes import ProcessCluster
 
 import node
 from node.api import Member
-from node.app.practice.processes import ProcessCluster
 from tests.bench.metrics import peak_bytes
 
 WAIT_S = 600

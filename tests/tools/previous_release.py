@@ -34,8 +34,19 @@ class Release:
         compileall.compile_dir(folder, quiet=2)
         return folder
 
+    def extract_with_benchmarks(self, folder: Path) -> Path:
+        """Copy the release and its tools into `folder`, and return it. Its own benchmarks become `tests.bench`."""
+        self.extract(folder, "node", "tests/__init__.py", "tests/tools")
+        # Releases up to 0.7.0 have them in tests/tools/bench.
+        link = folder / "tests" / "bench"
+        if not link.exists():
+            link.symlink_to("tools/bench")
+        return folder
 
-PREVIOUS = Release("d776710", "0.6.0", 5)
+
+PREVIOUS = Release("f1231de", "0.7.0", 6)
+RELEASE_0_6 = Release("d776710", "0.6.0", 5)
+"""The last release with protocol version 5."""
 RELEASE_0_5 = Release("8f57c5c", "0.5.0", 4)
 """The baseline of the target for a query's CPU time, and the last release with protocol version 4."""
 RELEASE_0_4 = Release("05d26f6", "0.4.0", 3)
