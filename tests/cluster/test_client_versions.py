@@ -27,9 +27,12 @@ pytestmark = [pytest.mark.real_exec, pytest.mark.timeout(900)]
 PRINT_SCHEMAS = """
 import json
 from pydantic import TypeAdapter
-from node.api.http_methods import METHODS
-print(json.dumps({name: TypeAdapter(method.result).json_schema() for name, method in METHODS.items()}))
+from node.api.http.methods import http_method
+from node.operations.table import http_methods
+results = {name: http_method(name).result for name in http_methods()}
+print(json.dumps({name: TypeAdapter(result).json_schema() for name, result in results.items()}))
 """
+"""Runs in the previous release, so it uses that release's import paths."""
 RUN_COMMANDS = """
 import contextlib, io, json, shlex, sys
 from node.cli.main import main

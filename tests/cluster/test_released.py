@@ -1,6 +1,7 @@
 """Folders that a released Lepton wrote open whole: the chain, the vault, what was fetched, and the models.
 
-Each archive in `released/` is a stopped network of four hospitals, named after the commit that wrote it.
+Each archive in `released/` is a stopped network of four hospitals, named after the commit that wrote it. CI opens and
+verifies every release, but starts daemons only for the oldest and the newest. The release tier starts them for all.
 """
 
 import asyncio
@@ -13,6 +14,7 @@ from contextlib import suppress
 from datetime import UTC, date, datetime
 from pathlib import Path
 
+import pyarrow.csv
 import pyarrow.parquet as pq
 import pytest
 
@@ -47,8 +49,13 @@ HEADS = {
     "05d26f6": "41e8f4d87d75384fc517c9ca1b9e300e46a3d2111b6ad068944e2b0df3b395ac",
     "8f57c5c": "7f5e97afa8380d503b6d209ae24121347c39f1771b4ac3826cae6b20d94bea98",
     "d776710": "21ff174ad6b2a6b15e591a47bd7b9be6e9845d9e7ef59cd80b8c468cda8f1fba",
+    "f1231de": "c81b7fac573f7b56b85b40888af3916d6942ef6f8ced594ad92dc130463257b4",
 }
-PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2, "05d26f6": 3, "8f57c5c": 4, "d776710": 5}
+"""The last block of each release, from the oldest to the newest."""
+RELEASES = list(HEADS)
+OLDEST = RELEASES[0]
+NEWEST = RELEASES[-1]
+PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2, "05d26f6": 3, "8f57c5c": 4, "d776710": 5, "f1231de": 6}
 PROBABILITIES = {
     "ca06ee8": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
     "88e1904": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
@@ -56,6 +63,7 @@ PROBABILITIES = {
     "05d26f6": [0.9614849690669965, 0.7943198211294452, 0.615347026262643],
     "8f57c5c": [0.9614849337508728, 0.7943197432257617, 0.6153466806135178],
     "d776710": [0.9615785181487656, 0.7944049567823767, 0.614909969411505],
+    "f1231de": [0.9615785445740742, 0.7944050346621385, 0.6149090308218634],
 }
 """What each release predicted for the first rows."""
 PROGRAM_PROBABILITIES = {
@@ -64,6 +72,7 @@ PROGRAM_PROBABILITIES = {
     "05d26f6": [0.9851825858362773, 0.8784566421642122, 0.24241140315659201],
     "8f57c5c": [0.9851824605413317, 0.8784557130139551, 0.24240781279462148],
     "d776710": [0.9869119930650333, 0.8839273430142379, 0.20267061990761137],
+    "f1231de": [0.9852789682283949, 0.8768729769661763, 0.2425069331979296],
 }
 TREE_PROBABILITIES = [0.789459983302168, 0.7216751360040394, 0.5676125509946424]
 FLOAT32_TOLERANCE = 1e-6
@@ -75,9 +84,13 @@ TERM_LEFT_MS_MIN = 100 * DAY_MS
 EARLY_ROUND = 8
 """The running job of each release has finished about 5 of its 40 rounds."""
 MATCHED_ID = "N0070"
-"""A client of both Cleveland and Budapest in d776710."""
+"""A client of both Cleveland and Budapest since d776710."""
 NEW_DATA_SET = ("--name", "new", "--label", "New rows", "--purpose", "research", "--yes")
-SINCE_88E1904 = pytest.mark.parametrize("release", ["88e1904", "cf12a14", "05d26f6", "8f57c5c", "d776710"])
+
+
+def since(first: str) -> list[str]:
+    """This release and all later ones."""
+    return RELEASES[RELEASES.index(first) :]
 
 
 def lepton(*words: object) -> str:
@@ -138,7 +151,7 @@ def test_models_answer_as_they_did(network: Path, release: str, tmp_path: Path) 
     )
 
 
-@SINCE_88E1904
+@pytest.mark.parametrize("release", since("88e1904"))
 @pytest.mark.parametrize(("name", "expected"), [("model", PROBABILITIES), ("program-model", PROGRAM_PROBABILITIES)])
 def test_exported_models_answer_as_they_did(network: Path, release, tmp_path: Path, name, expected) -> None:
     model, held_out = network / f"{name}.safetensors", network / "held_out" / "cleveland.csv"
@@ -150,7 +163,7 @@ def test_exported_models_answer_as_they_did(network: Path, release, tmp_path: Pa
     )
 
 
-@pytest.mark.parametrize("release", ["05d26f6", "8f57c5c", "d776710"])
+@pytest.mark.parametrize("release", since("05d26f6"))
 def test_the_tree_model_answers_as_it_did(network: Path, tmp_path: Path) -> None:
     model, held_out = network / "trees-model.safetensors", network / "held_out" / "cleveland.csv"
 
@@ -159,15 +172,25 @@ def test_the_tree_model_answers_as_it_did(network: Path, tmp_path: Path) -> None
     assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(TREE_PROBABILITIES, abs=1e-12)
 
 
+@pytest.mark.parametrize("release", since("f1231de"))
+def test_the_released_forecast_is_repeated(network: Path, tmp_path: Path) -> None:
+    model, log, out = network / "forecast.safetensors", network / "log.csv", tmp_path / "forecast.csv"
+
+    lepton("model", "predict", "--model", model, "--data", log, "--future", "--out", out)
+
+    forecast = pyarrow.csv.read_csv(out).to_pydict()
+    expected = pyarrow.csv.read_csv(network / "forecast.csv").to_pydict()
+    assert forecast.pop("departures_predicted") == pytest.approx(expected.pop("departures_predicted"), abs=1e-12)
+    assert forecast == expected
+
+
 @pytest.mark.parametrize(
     ("release", "name", "kind"),
     [
-        *((release, kind, kind) for release in ("05d26f6", "8f57c5c", "d776710") for kind in ("cox", "km", "table1")),
-        ("8f57c5c", "exact", "glm"),
-        ("8f57c5c", "private", "crosstab"),
-        ("d776710", "exact", "glm"),
-        ("d776710", "private", "crosstab"),
-        ("d776710", "mixed", "mixed"),
+        *((release, kind, kind) for release in since("05d26f6") for kind in ("cox", "km", "table1")),
+        *((release, "exact", "glm") for release in since("8f57c5c")),
+        *((release, "private", "crosstab") for release in since("8f57c5c")),
+        *((release, "mixed", "mixed") for release in since("d776710")),
     ],
 )
 def test_the_released_result_pages_verify(network: Path, name: str, kind: str) -> None:
@@ -178,7 +201,7 @@ def test_the_released_result_pages_verify(network: Path, name: str, kind: str) -
     assert (verified["holds"], verified["result"]["kind"]) == (True, kind)
 
 
-@pytest.mark.parametrize("release", ["cf12a14", "05d26f6", "8f57c5c", "d776710"])
+@pytest.mark.parametrize("release", since("cf12a14"))
 def test_the_released_model_card_verifies(network: Path) -> None:
     card, model, genesis = (network / name for name in ("card.html", "model.safetensors", "genesis.json"))
 
@@ -323,6 +346,23 @@ async def assert_stopped_grant_serves_nothing(network: Path) -> None:
             await member.sharing.fetch("cleveland/clients")
 
 
+async def assert_agreement_covers_only_its_version(network: Path) -> None:
+    """Budapest may fetch version 2 of `book`, which is a copy of Cleveland's `clients`."""
+    agreement = (network / "agreement").read_text().strip()
+    async with Member(network / "budapest", say=print) as member:
+        assert (await member.agreements.get(agreement))["state"] == "in force"
+        with pytest.raises(ExplainedError, match="version"):
+            await member.sharing.fetch("cleveland/book", version=1)
+        download = await member.sharing.fetch("cleveland/book", version=2)
+        async for _ in member.sharing.until_here(download):
+            pass
+        extracted = await member.data.extract("cleveland/book", network / "book", version=2)
+
+    (copy,) = (network / "book").iterdir()
+    assert extracted.version == 2
+    assert copy.read_bytes() == (network / "cleveland" / "data" / "clients.csv").read_bytes()
+
+
 async def assert_opt_out_reaches_the_match(network: Path, org: str) -> None:
     async with Member(network / org, say=print) as member:
         await member.data.extract("clients-matched", network / f"{org}-before")
@@ -332,12 +372,12 @@ async def assert_opt_out_reaches_the_match(network: Path, org: str) -> None:
     assert [pq.read_table(network / f"{org}-{when}").num_rows for when in ("before", "after")] == [60, 59]
 
 
-@pytest.mark.parametrize("release", ["d776710"])
+@pytest.mark.parametrize("release", since("d776710"))
 async def test_the_released_permits_are_kept(network: Path) -> None:
     await assert_permits_are_kept(network, network / "cleveland")
 
 
-@pytest.mark.parametrize("release", ["d776710"])
+@pytest.mark.parametrize("release", since("d776710"))
 def test_the_released_backup_restores(network: Path, tmp_path: Path) -> None:
     folder, passphrase = tmp_path / "restored", network / "cleveland" / "passphrase"
     restore = ("restore", network / "cleveland.backup", "--passphrase-file", passphrase)
@@ -377,12 +417,10 @@ async def upgrade(network: Path, site, protocol: int) -> None:
 @pytest.mark.parametrize(
     ("release", "stops_early"),
     [
-        ("ca06ee8", False),
-        ("88e1904", True),
-        ("05d26f6", True),
-        ("8f57c5c", True),
-        ("d776710", False),
-        *(in_release(release, False) for release in ("88e1904", "cf12a14", "05d26f6", "8f57c5c")),
+        (OLDEST, False),
+        (NEWEST, False),
+        *(in_release(release, False) for release in RELEASES[1:-1]),
+        *(in_release(release, True) for release in ("88e1904", "05d26f6", "8f57c5c")),
     ],
 )
 async def test_the_members_go_on_together_and_upgrade(network: Path, release: str, stops_early: bool, tools) -> None:
@@ -394,6 +432,9 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
         settings.write("\n[learning]\nunconfined = true\n")
     try:
         await site.start()
+        # The opt-out below also stops the copy of `clients` that this fetches.
+        if PROTOCOLS[release] >= 6:
+            await assert_agreement_covers_only_its_version(network)
         if PROTOCOLS[release] >= 5:
             await assert_stopped_grant_serves_nothing(network)
             for org in ("cleveland", "budapest"):
@@ -423,7 +464,7 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
     tools.assert_clean(site.logs())
 
 
-@pytest.mark.parametrize("release", sample(HEADS, "d776710"))
+@pytest.mark.parametrize("release", sample(RELEASES, NEWEST))
 def test_two_members_refound_the_network(network: Path, release: str, tools) -> None:
     founders, file = ("budapest", "cleveland"), network / "refounding"
     # A member that has left can no longer do this.
@@ -465,7 +506,7 @@ def test_two_members_refound_the_network(network: Path, release: str, tools) -> 
         assert "before the network was refounded" in refused.stdout + refused.stderr
 
 
-@pytest.mark.parametrize("release", ["8f57c5c", in_release("d776710")])
+@pytest.mark.parametrize("release", sample(since("8f57c5c"), NEWEST))
 async def test_a_purge_finds_the_files_that_the_release_stored(network: Path, tools) -> None:
     await prepare_to_run(network)
     site, folder = tools.Site(network, MEMBERS), network / "zurich_basel"

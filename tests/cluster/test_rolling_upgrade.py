@@ -15,6 +15,7 @@ from pathlib import Path
 import numpy as np
 import psutil
 import pytest
+from packaging.version import Version
 from safetensors.numpy import load_file
 
 import node
@@ -29,7 +30,7 @@ from node.ledger.contracts.training import JobState, LeafHash, Phase, job
 from node.ledger.protocol import LATEST
 from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import LAUNCHER
-from tests.tools.previous_release import PREVIOUS, RELEASE_0_4, RELEASE_0_5, Release
+from tests.tools.previous_release import PREVIOUS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, Release
 from tests.tools.variants import in_release
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
@@ -47,10 +48,11 @@ DEADLINE_MS = 900_000
 FOUND = f"""
 import pathlib, sys
 from node.edge.storage import keys
-from node.app.practice.processes import ProcessCluster
+from node.local.processes import ProcessCluster
 vars(keys).update({cheap_keys.CHEAP})
 ProcessCluster(pathlib.Path(sys.argv[1]), sys.argv[2:]).found("rolling")
 """
+"""Runs in the earlier release, so it uses that release's import paths."""
 LARGE_VALUES = 5_000_000
 """Enough for recycled pages, assembly on arrival and a draft with 16 bits."""
 LARGE_SCRIPT = f"""
@@ -347,8 +349,12 @@ async def vote_without_the_laggard(network: MixedNetwork) -> None:
 
 
 async def upgrade_the_laggard(network: MixedNetwork) -> None:
-    warning = f"security fixes of {SECURITY_RELEASE}: {LAGGARD} {network.release.version}"
-    assert warning in await network.doctor("versions")
+    laggard = f"{LAGGARD} {network.release.version}"
+    if Version(network.release.version) < Version(SECURITY_RELEASE):
+        expected = f"security fixes of {SECURITY_RELEASE}: {laggard}"
+    else:
+        expected = f"this member runs {node.__version__}; others: {laggard}"
+    assert expected in await network.doctor("versions")
     await network.install(LAGGARD)
     after = await network.site.same_head()
     assert after[LAGGARD]["unfit_because"] is None
@@ -411,7 +417,9 @@ async def share_data(network: MixedNetwork, owner: str, recipient: str) -> None:
     assert (copy / rows.name).read_text() == rows.read_text()
 
 
-@pytest.mark.parametrize("release", [PREVIOUS, in_release(RELEASE_0_5)], ids=lambda release: release.version)
+@pytest.mark.parametrize(
+    "release", [PREVIOUS, in_release(RELEASE_0_6), in_release(RELEASE_0_5)], ids=lambda release: release.version
+)
 async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study(network):
     await network.start()
 
