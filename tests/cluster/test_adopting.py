@@ -4,6 +4,8 @@ import json
 import os
 import secrets
 
+import pytest
+
 from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts.sharing import Register
@@ -22,6 +24,7 @@ def install(root):
     return {"PYTHONPATH": os.pathsep.join(filter(None, [str(package.parent), os.environ.get("PYTHONPATH")]))}
 
 
+@pytest.mark.tier("release")
 async def test_who_lacks_the_adopted_cel_waits_and_says_so(tmp_path, tools):
     site = tools.Site(tmp_path, ORGS)
     site.found("four")

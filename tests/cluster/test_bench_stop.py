@@ -65,6 +65,7 @@ def test_a_part_that_computes_in_other_processes_is_stopped_and_earlier_results_
     assert re.search(r"run 1 of 1 took \d+ s: decisions_per_s", output)
 
 
+@pytest.mark.tier("release")
 def test_daemons_and_namespaces_are_removed_even_if_their_creator_is_killed(tmp_path):
     if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)

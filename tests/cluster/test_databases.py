@@ -144,6 +144,7 @@ def test_sandboxed_program_cannot_read_the_source(net):
     assert done.stdout == "[False, False, False] False\n"
 
 
+@pytest.mark.tier("release")
 def test_snapshot_drafts_like_its_csv_export(net, tmp_path):
     columns = "age, bmi, dose, stage, smoker::text, sex, admitted, unused, late, disease"
     query = f"SELECT {columns} FROM patients ORDER BY patient_id"
@@ -160,6 +161,7 @@ def test_snapshot_drafts_like_its_csv_export(net, tmp_path):
         assert draft(kind, "export", *options) == draft(kind, tmp_path / "export.csv", *options)
 
 
+@pytest.mark.tier("release")
 def test_commands_read_a_snapshot_by_name(net, tmp_path):
     net.json(*net.adding("named", "SELECT age, bmi, smoker, sex, disease FROM patients ORDER BY patient_id"))
     net.run("data", "extract", "named", "--to", tmp_path)
@@ -263,6 +265,7 @@ def test_analyst_cannot_difference_a_refresh_that_adds_one_patient(net, tmp_path
     assert "cannot compare this data with version 1" in approve(third, "visits")
 
 
+@pytest.mark.tier("release")
 def test_refresh(net, tools, tmp_path):
     net.postgres.execute(
         "CREATE TABLE labs AS SELECT n AS id, 1.5::numeric(3, 1) AS value FROM generate_series(1, 3) n"
@@ -309,6 +312,7 @@ def test_refresh(net, tools, tmp_path):
     assert net.json(*refresh)["changed"] is False
 
 
+@pytest.mark.tier("release")
 def test_failures_add_nothing(net, tools):
     (net.east / "wrong.password").touch(0o600)
     (net.east / "wrong.password").write_text("hunter2")

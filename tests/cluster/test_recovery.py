@@ -99,6 +99,7 @@ async def test_a_wiped_folder_rejoins_by_itself_and_a_halt_stops_all_at_one_bloc
     tools.assert_clean(site.logs())
 
 
+@pytest.mark.tier("release")
 async def test_where_three_need_each_other_the_operator_recovers_and_the_ledger_says_so(tmp_path, tools):
     site = tools.Site(tmp_path / "net", ["ada", "bob", "cid"])
     site.found("three", QUICK)

@@ -104,7 +104,6 @@ async def test_an_analyst_that_was_offline_fetches_the_result_from_the_last_owne
         assert await net.calls(ANALYST).result(query) == result
 
 
-@pytest.mark.tier("release")
 async def test_a_result_needs_one_owner_that_serves_the_state_on_the_ledger():
     async with study_cluster(1) as net:
         await net.start()

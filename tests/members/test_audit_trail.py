@@ -80,6 +80,7 @@ async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path)
         assert [one["outcome"] for one in await entries(owner, "query-answered")] == ["", ""]
 
 
+@pytest.mark.tier("release")
 async def test_an_approval_names_the_columns_that_it_leaves_out():
     async with study_cluster(2, analyst=False) as bench, client(owner := bench.cluster["m2"]) as member:
         await member.studies.approve((await bench.propose()).hex(), "rows.csv", omit=["age"])
@@ -89,6 +90,7 @@ async def test_an_approval_names_the_columns_that_it_leaves_out():
         assert "omitted columns: age" in approval["details"]
 
 
+@pytest.mark.tier("release")
 async def test_queries_name_the_version_on_which_a_study_resumed_and_who_accepted_it(tmp_path):
     async with study_cluster(2, analyst=False) as bench, client(bench.cluster["m2"], say=print) as member:
         owner = bench.cluster["m2"]
@@ -121,6 +123,7 @@ async def test_queries_name_the_version_on_which_a_study_resumed_and_who_accepte
         assert (report["access"][0]["purpose"], _access_row(report["access"][0])[3]) == ("", "(own data, no grant)")
 
 
+@pytest.mark.tier("release")
 async def test_proposals_have_their_ids_and_belong_to_the_approved_data():
     async with study_cluster(1, analyst=False) as bench, client(owner := bench.cluster["m1"]) as member:
         with acting_as(ANN):
@@ -148,6 +151,7 @@ async def test_proposals_have_their_ids_and_belong_to_the_approved_data():
         assert (found[3]["fields"]["query"], "fingerprint" in found[3]["details"]) == (query, False)
 
 
+@pytest.mark.tier("release")
 async def test_an_export_a_continuation_and_a_validation_belong_to_the_data_of_the_job(tmp_path):
     async with tree_members(tmp_path, members=1) as network:
         owner, member, bench = network.cluster["m1"], network.clients["m1"], Studies(network.cluster)
@@ -171,6 +175,7 @@ async def test_an_export_a_continuation_and_a_validation_belong_to_the_data_of_t
         assert [proposal["fields"][key] for key in ("job", "continues", "participants")] == [continued.id, job, ["m1"]]
 
 
+@pytest.mark.tier("release")
 async def test_a_job_is_recorded_once_despite_a_restart(tmp_path):
     async with tree_members(tmp_path, members=2, rows=100) as network:
         owner = network.cluster["m2"]

@@ -32,6 +32,7 @@ async def test_a_job_trains_the_model_of_explicit_values(tmp_path, recipe):
     assert models[0] == models[1]
 
 
+@pytest.mark.tier("release")
 async def test_a_study_counts_empty_cells_as_no():
     columns = {
         "smoker": {"kind": "categorical", "levels": ("no", "yes"), "checkbox": True},

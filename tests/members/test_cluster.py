@@ -52,6 +52,7 @@ async def test_until_height_returns_after_the_components_have_seen_the_block(mon
         assert record.height in seen
 
 
+@pytest.mark.tier("release")
 async def test_a_member_catches_up_on_large_blocks():
     async with Cluster(members=4, network="memory") as cluster:
         await cluster.kill("m3")
@@ -63,6 +64,7 @@ async def test_a_member_catches_up_on_large_blocks():
         assert member.up.engine.replica.state_root == cluster["m2"].up.engine.replica.state_root
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("members", [1, 2, 3, 5, 7])
 async def test_any_number_of_members_agrees(members):
     async with Cluster(members=members, network="memory") as cluster:
@@ -114,6 +116,7 @@ async def test_without_a_quorum_nothing_is_decided_and_nothing_is_lost():
         assert _is_registered(cluster, "m1/one")
 
 
+@pytest.mark.tier("release")
 async def test_hundreds_that_wait_at_the_others_are_included_beside_what_is_signed_after_a_restart():
     async with Cluster(members=4, network="memory") as cluster:
         for org in ("m3", "m4"):

@@ -63,6 +63,7 @@ async def test_copies_of_a_stopped_join_stay_refused_after_erasure(tmp_path):
         assert (await member.data.exclude("persons", column="card", ids=["c4"])).also["cohort"].rows == 1
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", ["cohort", "renamed"])
 async def test_join_that_is_repeated_with_identical_content_is_usable(tmp_path, name):
     async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
@@ -77,6 +78,7 @@ async def test_join_that_is_repeated_with_identical_content_is_usable(tmp_path, 
         await say(cluster, "m1", "tasks", "propose", task_with(m1, export))
 
 
+@pytest.mark.tier("release")
 async def test_holders_of_a_removed_join_are_named_every_time(tmp_path):
     notes = []
     async with Cluster(3, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:
@@ -141,6 +143,7 @@ async def test_copy_of_a_removed_version_stops_only_if_it_has_the_person(tmp_pat
         await assert_refused(cluster, file)
 
 
+@pytest.mark.tier("release")
 async def test_every_command_names_copies_and_sent_files(tmp_path):
     notes = []
     async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
@@ -194,6 +197,7 @@ async def test_erase_deletes_inputs_once_no_running_task_needs_them(tmp_path):
         assert fields(erased.unreachable, "task-has-copy", "local") == [("",), ("",)]
 
 
+@pytest.mark.tier("release")
 async def test_refused_task_leaves_no_inputs(tmp_path):
     async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
         await add_rows(cluster, "m1/persons", PERSONS, tmp_path)
@@ -209,6 +213,7 @@ async def test_refused_task_leaves_no_inputs(tmp_path):
             assert list((m1.folder.tasks / "inputs").iterdir()) == []
 
 
+@pytest.mark.tier("release")
 async def test_erase_names_the_versions_that_a_restore_brings_back(tmp_path):
     async with Cluster(1, network="memory") as cluster:
         async with owner(m1 := cluster["m1"]) as member:
@@ -230,6 +235,7 @@ async def test_erase_names_the_versions_that_a_restore_brings_back(tmp_path):
         assert ({each.name for each in after.removed}, after.kept) == ({"persons", "cohort"}, ())
 
 
+@pytest.mark.tier("release")
 async def test_added_export_is_named_when_added_and_when_its_original_is_removed(tmp_path):
     notes = []
     async with Cluster(2, network="memory") as cluster:
@@ -246,6 +252,7 @@ async def test_added_export_is_named_when_added_and_when_its_original_is_removed
     assert fields(notes, "copy-loses-limits", "name", "data") == [("derived", "m1/cohort"), ("fetched", "m1/cohort")]
 
 
+@pytest.mark.tier("release")
 async def test_erase_names_an_edited_copy_until_its_persons_are_excluded(tmp_path):
     notes = []
     async with Cluster(1, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:

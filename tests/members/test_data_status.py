@@ -224,6 +224,7 @@ async def test_copy_is_neither_served_nor_proposed_as_a_file_of_a_task_or_job(tm
         assert b"person-seven" not in m1.folder.permits.read_bytes()
 
 
+@pytest.mark.tier("release")
 async def test_blocks_are_made_while_a_request_and_a_proposal_wait_for_a_comparison(tmp_path, monkeypatch):
     async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
         copy = tmp_path / "export.csv"

@@ -55,6 +55,7 @@ async def test_queries_filter_freely_above_k_pooled_rows_and_continue_without_an
         assert table["result"]["counts"] == [[29, 34], [30, 35]]
 
 
+@pytest.mark.tier("release")
 async def test_approvals_add_levels_only_to_open_columns_and_the_page_verifies(tmp_path):
     columns = PLAN["columns"] | {"sex": {"kind": "categorical", "levels": ("F", "M"), "open": True}}
     async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as m1:
@@ -225,6 +226,7 @@ async def test_the_second_approver_sees_and_repeats_the_acceptance():
         assert {*EXACT_RISKS, "options: --accept-exact"} <= {*questions[0].notes}
 
 
+@pytest.mark.tier("release")
 async def test_the_command_needs_acceptance_despite_yes_and_saves_a_verifiable_page(tmp_path):
     async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]):
         root, file, page = net.cluster["m1"].folder.root, tmp_path / "study.toml", tmp_path / "count.html"
@@ -248,6 +250,7 @@ async def test_the_command_needs_acceptance_despite_yes_and_saves_a_verifiable_p
         assert verify_page(page, net.cluster.genesis).result["rows"] == 30
 
 
+@pytest.mark.tier("release")
 async def test_the_dashboard_explains_an_exact_study_and_asks_for_acceptance():
     async with study_cluster(1) as net, dashboard(net.cluster) as (m1, _, browser):
         fields = {"study": (await net.propose(EXACT)).hex(), "data": "data/rows.csv"}

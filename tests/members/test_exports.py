@@ -32,6 +32,7 @@ def write_parts(text, folder, column):
     return table
 
 
+@pytest.mark.tier("release")
 async def test_a_job_trains_on_both_and_the_vault_stores_both(tmp_path):
     text = coded_rows("70")
     (packed := tmp_path / "visits.csv.gz").write_bytes(gzip.compress(text.encode()))
@@ -63,6 +64,7 @@ async def test_a_job_trains_on_both_and_the_vault_stores_both(tmp_path):
             await m1.data.add(folder, "parts", **DESCRIPTION)
 
 
+@pytest.mark.tier("release")
 async def test_a_study_reads_a_folder_until_a_part_is_added():
     async with study_cluster(1) as net:
         root = net.cluster["m1"].folder.root
@@ -114,6 +116,7 @@ async def test_an_opt_out_does_not_change_the_published_count_of_any_form(tmp_pa
             assert net.read("m1", "study", study=study.hex())["sites"]["m1"]["rows"] == count
 
 
+@pytest.mark.tier("release")
 async def test_a_task_reads_a_compressed_data_set(tmp_path):
     (packed := tmp_path / "rows.csv.gz").write_bytes(gzip.compress(coded_rows("70").encode()))
     (task := tmp_path / "task.toml").write_text('program = "statistics"\npurpose = "tests"\ndata = ["m2/rows"]\n')
@@ -127,6 +130,7 @@ async def test_a_task_reads_a_compressed_data_set(tmp_path):
         assert asker.tasks.end(id_)["value"]["columns"]["age"]["mean"] == pytest.approx(55, abs=2)
 
 
+@pytest.mark.tier("release")
 async def test_a_compressed_data_set_needs_protocol_5(tmp_path):
     (packed := tmp_path / "rows.csv.gz").write_bytes(gzip.compress(b"age\n61\n"))
     async with Cluster(1, network="memory", protocol=4) as cluster, client(cluster["m1"]) as member:

@@ -51,6 +51,7 @@ def shown(member, job):
     return member.up.backend.jobs(job)[0]
 
 
+@pytest.mark.tier("quick")
 async def test_a_job_ends_with_its_best_model_and_figures_of_rows_that_nobody_trained_on():
     async with Cluster(members=3, network="memory") as cluster:
         job = await trained(cluster)

@@ -166,6 +166,7 @@ async def test_a_flooding_member_is_cut_off_and_the_others_blocks_go_on(kinds, m
             assert not any(conduct is not None and (conduct.dropped or conduct.cuts) for conduct in honest)
 
 
+@pytest.mark.tier("release")
 async def test_a_flood_within_every_limit_delays_no_block():
     async with Cluster(members=4, network="grpc") as cluster:
         await cluster.kill(FLOODER)
@@ -177,6 +178,7 @@ async def test_a_flood_within_every_limit_delays_no_block():
         assert all(record.receipt.accepted for record in records)
 
 
+@pytest.mark.tier("release")
 async def test_a_member_that_floods_with_bulk_requests_delays_no_block():
     requests = [Frame(request=Request(number=at, body=b"?")).SerializeToString() for at in range(1, 2_000)]
     async with Cluster(members=4, network="grpc") as cluster:

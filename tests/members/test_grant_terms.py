@@ -148,6 +148,7 @@ async def test_agreement_binds_requests_that_do_not_name_it(tmp_path, protocol):
         assert [await net.refusal(grant, version=2) is None for grant in grants] == [False, False, True]
 
 
+@pytest.mark.tier("release")
 async def test_fetch_defaults_to_the_latest_version_that_the_rule_allows(tmp_path):
     condition = '(data.version == 2 || data.label == "clean") && counts.granted_all == 0'
     async with network(tmp_path) as (net, west, north):
@@ -167,6 +168,7 @@ async def test_fetch_defaults_to_the_latest_version_that_the_rule_allows(tmp_pat
     assert "west" not in net.questions[-1].notes[-1]
 
 
+@pytest.mark.tier("release")
 async def test_people_see_whether_an_agreements_limits_apply(tmp_path):
     async with network(tmp_path) as (net, west, north):
         terms = replace(net.terms(), scope=agreements.Scope((agreements.DataVersions(DATA, (2,)),)))

@@ -130,6 +130,7 @@ async def test_a_model_is_scored_at_members_that_did_not_train_it(tmp_path):
             await proposer.model_cards.create(alone)
 
 
+@pytest.mark.tier("release")
 async def test_a_large_model_is_trained_and_scored_from_mapped_files(tmp_path, monkeypatch):
     monkeypatch.setattr(storage, "MEMORY_MODEL_BYTES_MAX", 0)
     contribute, bodies = ModelEvaluation.contribute, []
@@ -161,6 +162,7 @@ async def test_a_large_model_is_trained_and_scored_from_mapped_files(tmp_path, m
         assert set(bodies) == {mmap.mmap}
 
 
+@pytest.mark.tier("release")
 async def test_a_script_is_scored_from_its_model_file(tmp_path):
     model = await asyncio.to_thread(trained_script, tmp_path)
     async with Cluster(2, network="memory", settings={"learning": {"unconfined": True}}) as cluster:
@@ -264,6 +266,7 @@ async def test_k_min_applies_to_an_evaluation_that_was_approved_earlier(tmp_path
         assert owner.up.journal.read().release(InputSlot(bytes.fromhex(job), 1).key) is None
 
 
+@pytest.mark.tier("release")
 async def test_trees_are_evaluated_through_the_dashboard_and_the_http_api(tmp_path):
     settings = {"egress": {"k_min": 30, "allow_trees": True}}
     async with (

@@ -125,6 +125,7 @@ async def test_opt_out_by_an_id_that_looks_like_a_date_reaches_or_stops_each_joi
         assert ids_in(m1, "converted") == {1, 2, 4, 5, 6, 7, 8}
 
 
+@pytest.mark.tier("release")
 async def test_join_combines_the_schemas_of_its_sources(add):
     async with Cluster(1, network="memory") as cluster, owner(cluster["m1"]) as member:
         id_, age = declared("id", "integer"), declared("age", "integer")
@@ -157,6 +158,7 @@ async def test_join_combines_the_schemas_of_its_sources(add):
             assert (await member.data.check(how, schema.reference)).fit.misfits == 0
 
 
+@pytest.mark.tier("release")
 async def test_matched_data_set_keeps_the_schema_of_the_columns_that_it_has(add, tmp_path):
     async with linkers(tmp_path, others=()) as net, owner(net.cluster[BANK]) as bank:
         columns = (declared("nid", "text"), replace(declared(BANK, "integer"), unit="EUR"))
@@ -170,6 +172,7 @@ async def test_matched_data_set_keeps_the_schema_of_the_columns_that_it_has(add,
         assert {column.name: column.unit for column in schema.columns} == {"linkage_key": "", BANK: "EUR"}
 
 
+@pytest.mark.tier("release")
 async def test_imported_join_knows_its_sources_purposes_and_is_not_outdated_by_opt_outs(add):
     async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
         await add(member, "persons", PERSONS, "billing")
@@ -195,6 +198,7 @@ async def test_imported_join_knows_its_sources_purposes_and_is_not_outdated_by_o
         assert joins.outdated() == ["m1/cohort"]
 
 
+@pytest.mark.tier("release")
 async def test_study_on_a_join_is_reviewed_audited_and_refreshed_by_its_sources(add):
     notes, questions = [], []
     async with (
@@ -240,6 +244,7 @@ async def test_study_on_a_join_is_reviewed_audited_and_refreshed_by_its_sources(
         assert named(notes, "source-purpose-differs", "registered") == ["care", "teaching"]
 
 
+@pytest.mark.tier("release")
 async def test_command_and_dashboard_draw_a_join_of_fetched_data(add, tmp_path, monkeypatch):
     async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (m1, login, admin):
         share_held_keys(monkeypatch, m1)
@@ -298,6 +303,7 @@ async def test_opt_out_names_the_other_sources_of_its_joins(add):
         assert named(notes, "ids-in-source", "name") == []
 
 
+@pytest.mark.tier("release")
 async def test_removed_source_leads_to_its_joins_and_reused_names_warn_of_grants(add):
     notes = []
     async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
@@ -321,6 +327,7 @@ async def test_removed_source_leads_to_its_joins_and_reused_names_warn_of_grants
         assert named(notes, "rows-remain", "data") == ["m1/visits", "m1/cohort"]
 
 
+@pytest.mark.tier("release")
 async def test_revert_adds_an_earlier_extract_again(add):
     async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
         await add(member, "labs", LABS)

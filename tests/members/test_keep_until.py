@@ -119,6 +119,7 @@ async def test_a_running_job_is_left_and_purged_while_the_others_keep_their_file
         assert list((m1.folder.models / id_[:16]).iterdir())
 
 
+@pytest.mark.tier("release")
 async def test_each_version_of_a_study_keeps_its_date_at_the_owner_and_the_analyst_despite_a_forgery(tmp_path):
     async with study_cluster(1) as net:
         m1, analyst = net.cluster["m1"], net.cluster["analyst"]
@@ -167,6 +168,7 @@ async def test_a_forged_ledger_cannot_give_a_study_a_date():
         assert [open_deadlines(member.up.journal.read()) for member in net.cluster.running] == [[], []]
 
 
+@pytest.mark.tier("release")
 async def test_the_notice_outlasts_a_restart_and_a_failed_purge_is_reported_and_retried(tmp_path):
     async with tree_members(tmp_path, 1, 100) as network:
         m1, id_ = network.cluster["m1"], await stored(network, JOB | {"keep_until": day(0)})
@@ -185,6 +187,7 @@ async def test_the_notice_outlasts_a_restart_and_a_failed_purge_is_reported_and_
         assert named_after(m1, id_) == notices(m1) == []
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("protocol", "date", "error"),
     [(4, day(9), "`keep_until` needs protocol version 5"), (5, day(-1), "`keep_until` has passed")],
@@ -244,6 +247,7 @@ async def test_only_an_admin_purges_in_the_dashboard_or_from_a_laptop_after_conf
         assert [entry["via"] for entry in events(m1, "purged")] == ["dashboard", "api"]
 
 
+@pytest.mark.tier("release")
 async def test_an_older_copy_of_the_folder_is_announced_and_purged_again(tmp_path):
     async with tree_members(tmp_path, 1, 100) as network:
         m1, id_ = network.cluster["m1"], await stored(network, JOB | {"keep_until": day(5)})

@@ -3,6 +3,7 @@
 import sqlite3
 from contextlib import closing
 
+import pytest
 from openpyxl import Workbook
 
 from node.app.consent.entries.linkages import shown_linkage
@@ -77,6 +78,7 @@ async def test_a_partner_does_not_finish_a_count_that_was_committed_on_its_earli
         assert "ran on other data" in net.show(INSURER, id_)["reason"]
 
 
+@pytest.mark.tier("release")
 async def test_a_match_of_a_database_snapshot_and_a_workbook_equals_a_plain_join(tmp_path):
     bank_rows = [(10**11 + 7 * person, person) for person in PERSONS[BANK]] + [(None, 98)]
     insurer_rows = [(None, 99)] + [(10**11 + 7 * person, person) for person in reversed(PERSONS[INSURER])]

@@ -100,6 +100,7 @@ async def nginx(folder, upstream):
         await process.wait()
 
 
+@pytest.mark.tier("release")
 @pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is not installed")
 async def test_a_proposal_that_outlasts_the_timeout_of_nginx_is_made_once(site, monkeypatch, tmp_path):  # noqa: F811
     use_laptop(monkeypatch, tmp_path / "laptop")
@@ -122,6 +123,7 @@ async def test_a_proposal_that_outlasts_the_timeout_of_nginx_is_made_once(site, 
         assert [one["id"] for one in await net.analyst.call("studies.list")] == [study]
 
 
+@pytest.mark.tier("release")
 async def test_unfinished_api_calls_do_not_block_a_form(monkeypatch):
     async def never_reply(*_arguments):
         await asyncio.Event().wait()
@@ -140,6 +142,7 @@ async def test_unfinished_api_calls_do_not_block_a_form(monkeypatch):
         assert status in (200, 202, 303)
 
 
+@pytest.mark.tier("release")
 async def test_a_slow_form_continues_behind_a_page_and_a_reload_does_not_repeat_it(monkeypatch):
     perform, runs, finished = actions.perform, [], asyncio.Event()
 
@@ -166,6 +169,7 @@ async def test_a_slow_form_continues_behind_a_page_and_a_reload_does_not_repeat_
         assert "Check before you repeat" in (await browser.open("/do/jobs.withdraw?call=forgotten"))[2]
 
 
+@pytest.mark.tier("release")
 async def test_a_slow_download_redirects_until_it_is_ready_and_is_recorded_once(monkeypatch):
     export, runs, finished = history.trail_csv, [], asyncio.Event()
 

@@ -90,6 +90,7 @@ async def test_a_private_job_stops_until_the_value_is_confirmed_and_then_trains(
         assert (await network.ended(id_))["state"] == "done"
 
 
+@pytest.mark.tier("release")
 async def test_all_codes_of_a_wide_table_are_listed(tmp_path):
     names, rows = [f"answer_to_question_{number}" for number in range(200)], coded_rows("999").splitlines()[1:]
     lines = [[*names, "ill"], *([row.split(",")[0]] * len(names) + [row[-1]] for row in rows)]
@@ -101,6 +102,7 @@ async def test_all_codes_of_a_wide_table_are_listed(tmp_path):
             await network.approve(id_)
 
 
+@pytest.mark.tier("release")
 async def test_a_dry_run_warns_and_takes_the_same_options(tmp_path):
     for name, code in (("clean.csv", ""), ("coded.csv", "999")):
         (tmp_path / name).write_text(coded_rows(code))
@@ -122,6 +124,7 @@ async def test_a_dry_run_warns_and_takes_the_same_options(tmp_path):
     assert declared.held_out == clean.held_out != coded.held_out
 
 
+@pytest.mark.tier("release")
 async def test_the_dashboard_shows_the_code_and_takes_declarations():
     async with served() as (member, _, browser):
         (member.folder.root / "data").mkdir()

@@ -105,6 +105,7 @@ async def test_a_job_that_fills_its_output_folders_says_so_and_continues_once_th
         assert (await first.jobs.get(job))["failing"] == []
 
 
+@pytest.mark.tier("release")
 async def test_a_check_keeps_the_programs_files_or_says_that_it_does_not(job_file, tmp_path, capsys):
     folder = write(tmp_path / "member", {"node.toml": SETTINGS})
     async with Member(folder) as member:
@@ -119,6 +120,7 @@ async def test_a_check_keeps_the_programs_files_or_says_that_it_does_not(job_fil
             await member.jobs.try_out(job_file, tmp_path / "rows", outputs=folder)
 
 
+@pytest.mark.tier("release")
 async def test_outputs_can_be_deleted_while_the_daemon_is_stopped(tmp_path):
     write(tmp_path, {"node.toml": SETTINGS, "outputs/3f9a000000000000/last.ckpt": "12345"})
     questions = []

@@ -118,6 +118,7 @@ async def test_stopping_a_rule_closes_it_and_names_the_remaining_grants(tmp_path
             await member.permits.confirm(rule["id"])
 
 
+@pytest.mark.tier("release")
 async def test_a_bar_is_explained_and_lifting_it_names_the_waiting_requests(tmp_path):
     questions = []
     async with granted(tmp_path, confirm=questions.append) as (cluster, member, id_):
@@ -230,6 +231,7 @@ async def test_a_revived_grant_is_reported_and_does_not_look_valid(tmp_path):
         assert [claim["id"] for claim in (await member.status())["unconfirmed"]] == [id_]
 
 
+@pytest.mark.tier("release")
 async def test_the_status_reports_a_malformed_ledger(tmp_path):
     class Forged(Overlay):
         revision = 0
@@ -268,6 +270,7 @@ async def test_a_confirmation_needs_two_people_and_a_stop_voids_the_first(tmp_pa
         assert (await member.audit.trail())["entries"][-1]["event"] == "permit-confirmed"
 
 
+@pytest.mark.tier("release")
 async def test_lists_show_stopped_studies_and_jobs_while_the_ledger_stalls():
     async with (
         study_cluster(2, analyst=False) as net,
@@ -295,6 +298,7 @@ async def test_lists_show_stopped_studies_and_jobs_while_the_ledger_stalls():
             assert "stopped here" in (await browser.open(path))[2], path
 
 
+@pytest.mark.tier("release")
 async def test_an_admin_confirms_a_grant_in_the_dashboard_and_an_approver_stops_it_remotely(tmp_path):
     async with Cluster(2) as cluster, dashboard(cluster) as (m1, login, _):
         await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
@@ -322,6 +326,7 @@ def probe_journal(folder):
     return next((damage.says for damage in find_damage(journal_parts(Stores(folder, M2)))), None)
 
 
+@pytest.mark.tier("release")
 def test_the_doctor_finds_a_damaged_or_lost_journal(tmp_path):
     folder = Folder(tmp_path)
     assert probe_journal(folder) is None

@@ -97,6 +97,7 @@ async def test_a_person_level_job_is_charged_trained_and_audited(tmp_path):
         assert job_of(cluster, continued.id).privacy_unit == ID
 
 
+@pytest.mark.tier("release")
 async def test_the_commands_set_and_show_the_unit(tmp_path):
     async with Cluster(1, network="memory") as cluster, client(cluster[M1]):
         await add_rows(cluster, DATA, ROWS, tmp_path)
@@ -114,6 +115,7 @@ async def test_the_commands_set_and_show_the_unit(tmp_path):
     assert f"{DATA}: budget ε = 8 at δ = 1e-05 per person ({ID})" in shown.stdout
 
 
+@pytest.mark.tier("release")
 async def test_the_owner_is_told_why_a_unit_is_rejected(tmp_path):
     async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
@@ -186,6 +188,7 @@ async def test_the_egress_policy_requires_its_unit(unit, shown):
         assert job_of(cluster, id_).current.commitments == ()
 
 
+@pytest.mark.tier("release")
 async def test_protocol_2_asks_for_an_upgrade(tmp_path):
     with pytest.raises(JobFileError, match=r"unit needs protocol version 3.* lepton network upgrade"):
         JobProposal(terms_with(ID), JobOptions(PRIVATE)).call(2)
@@ -212,6 +215,7 @@ async def test_the_owner_confirms_a_unit_that_no_budget_fixes(tmp_path):
         assert [(await owner.jobs.get(id_))["rows"] for id_ in (probe, honest)] == [{}, {M1: 100}]
 
 
+@pytest.mark.tier("release")
 async def test_the_dashboard_asks_to_confirm_the_unit():
     async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (_, _, browser):
         page = (await browser.open(f"/jobs/{await propose(cluster, ID)}"))[2]

@@ -72,12 +72,14 @@ def plain_loop(data):
     return best, weights[best], losses
 
 
+@pytest.mark.tier("release")
 def test_plain_python_ends_with_its_own_best_model(sites):
     runpy.run_path("train.py")
 
     torch.testing.assert_close(torch.load("final.pt"), plain_loop([sites["m1"]])[1])
 
 
+@pytest.mark.tier("release")
 def test_a_simulation_selects_like_a_plain_loop(sites, tmp_path):
     best, weights, losses = plain_loop(sites.values())
 

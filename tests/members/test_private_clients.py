@@ -112,6 +112,7 @@ async def test_an_interrupted_query_is_resumed_and_a_refunded_one_is_asked_anew(
         assert await spent_percent(local) == 10
 
 
+@pytest.mark.tier("release")
 async def test_the_command_amends_a_range(tmp_path):
     async with private_study(tmp_path) as (cluster, _, url, _):
         login = {"LEPTON_REMOTE": url, "LEPTON_TOKEN": token_of(cluster["m1"], "ana", "admin")}

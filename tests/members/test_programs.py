@@ -120,6 +120,7 @@ def build_model(config):
 """
 
 
+@pytest.mark.tier("release")
 @pytest.mark.usefixtures("forked_programs")
 async def test_batchnorm_statistics_include_the_spread_between_members(monkeypatch, tmp_path):
     """Column b is empty at m2, so its missing-value indicator is constant at each member but varies between them."""

@@ -157,7 +157,6 @@ async def test_intermediate_states_are_encrypted_and_never_served_or_fetched():
         assert await net.calls("m2").result(done) == result
 
 
-@pytest.mark.tier("release")
 async def test_a_site_never_contributes_from_a_state_that_all_others_agree_on(monkeypatch):
     async with study_cluster(protocol=4) as net:
         await net.start()
@@ -225,7 +224,6 @@ async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
         assert net.read("m1", "query", query=cancelled.hex())["state"] == "waiting"
 
 
-@pytest.mark.tier("release")
 async def test_a_site_that_vetoes_after_the_first_round_commits_nothing_and_leaves():
     async with study_cluster(protocol=4) as net:
         await net.start()

@@ -82,6 +82,7 @@ async def test_each_joined_version_obeys_the_grant_of_its_own_source(tmp_path):
         await member.data.extract("further", tmp_path / "without")
 
 
+@pytest.mark.tier("release")
 async def test_fetch_and_failed_rebuild_say_what_is_missing(tmp_path):
     notes = []
     async with Cluster(2, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:

@@ -106,6 +106,7 @@ async def test_a_remote_analyst_repeats_last_months_queries_on_the_new_rows(monk
         assert f"study show {last[:8]}" in await command("study", "show", first, **login)
 
 
+@pytest.mark.tier("release")
 async def test_a_private_study_shows_the_cost_first_and_spends_nothing_unless_it_covers_all(tmp_path):
     questions = []
 

@@ -112,7 +112,6 @@ async def test_a_member_cannot_change_its_value_after_reading_a_total(job_file, 
     assert any("another masked total" in error for error in errors)
 
 
-@pytest.mark.tier("release")
 async def test_a_job_fails_instead_of_summing_without_a_member_that_has_left(job_file, paused):
     async with Cluster(members=3, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
         text = job_file.read_text().replace('secure = "auto"', "secure = false")
@@ -150,6 +149,7 @@ async def test_the_sums_wait_for_a_member_that_round_0_has_dropped(job_file):
         assert json.loads((outputs(first, job) / "used.json").read_text()) == pooled
 
 
+@pytest.mark.tier("release")
 async def test_an_approval_names_a_buffer_that_the_job_would_replace(tmp_path):
     own_buffer = 'model.register_buffer("own", torch.tensor(x.std()).float())\noptimizer ='
     (script := tmp_path / "train.py").write_text(SCRIPT.replace("optimizer =", own_buffer))

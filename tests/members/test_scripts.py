@@ -122,6 +122,7 @@ async def test_excluded_layers_stay_at_their_member_through_a_restart_and_a_cont
     torch.testing.assert_close(resumed, states["m2"].get(f"before-{result}", states["m2"]["final"]), rtol=0, atol=0)
 
 
+@pytest.mark.tier("release")
 async def test_a_job_that_stops_early_pairs_its_last_model_with_that_rounds_excluded_layers(tmp_path):
     file, data = tmp_path / "job.toml", write_data(tmp_path / "rows.pt")
     never_improves = LOOP.replace("validate", "lambda: {'loss': 1.0}").replace("default=3", "default=9")

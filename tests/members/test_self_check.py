@@ -106,6 +106,7 @@ async def test_notification_omits_name_chosen_by_peer(cluster, watch, tmp_path):
     assert "evil" not in str(finding_events({"findings": [finding]}))
 
 
+@pytest.mark.tier("release")
 async def test_finding_must_be_seen_twice(cluster, watch):
     (cluster["m1"].folder.root / "keys/tls.key").unlink()
 
@@ -128,6 +129,7 @@ async def test_rotated_key_is_used_and_its_loss_is_found(cluster, watch, tmp_pat
     assert "data.2.key is missing" in finding["says"]
 
 
+@pytest.mark.tier("release")
 async def test_removal_and_pruning_during_scrub_are_no_damage(cluster, tmp_path):
     member = cluster["m1"]
     vault = held_vault(member)
@@ -151,6 +153,7 @@ async def test_votes_of_outsider_and_disconnected_member_do_not_count(cluster):
     assert not cluster["m1"].up.backend.status()["votes"]
 
 
+@pytest.mark.tier("release")
 def test_pause_bounds_cpu_and_disk_use():
     assert Cost(cpu_s=0.02, elapsed_s=0.02).pause_s == pytest.approx(4)
     assert Cost(cpu_s=0.001, elapsed_s=1).pause_s == pytest.approx(20)
@@ -172,6 +175,7 @@ async def test_check_that_cannot_finish_is_a_finding(cluster, watch):
     assert unfinished() == []
 
 
+@pytest.mark.tier("release")
 def test_read_error_is_a_finding_and_the_pass_continues():
     def fail(name):
         raise OSError(errno.EIO, "Input/output error", name)

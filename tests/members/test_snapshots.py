@@ -104,6 +104,7 @@ async def test_a_peer_that_serves_a_false_chunk_is_named_and_another_serves(clus
     assert joined.up.engine.replica.state_root == cluster["m2"].up.engine.replica.state_root
 
 
+@pytest.mark.tier("release")
 async def test_who_finds_only_pruned_peers_takes_a_snapshot_and_serves_others_from_its_base(cluster: Cluster) -> None:
     await cluster.until_height(await grow(cluster, 12))
     await cluster.kill("m4")
@@ -117,6 +118,7 @@ async def test_who_finds_only_pruned_peers_takes_a_snapshot_and_serves_others_fr
     await cluster.until_height(await grow(cluster, 2))
 
 
+@pytest.mark.tier("release")
 async def test_a_wiped_member_comes_back_where_the_others_were_pruned_by_hand_before_any_snapshot() -> None:
     async with Cluster(
         members=4, network="memory", parameters=QUICK_ROUNDS, snapshots=Terms(every=1_000, behind_max=15)
@@ -136,6 +138,7 @@ async def test_a_wiped_member_comes_back_where_the_others_were_pruned_by_hand_be
         await cluster.until_height(await grow(cluster, 2))
 
 
+@pytest.mark.tier("release")
 async def test_a_member_that_is_killed_while_it_fetches_goes_on_and_comes_to_the_same_state(cluster: Cluster) -> None:
     await cluster.until_height(await grow(cluster, 22))
     await cluster.kill("m4")

@@ -22,6 +22,7 @@ async def review(net, data="", **options):
     return await net.calls("m1").review(net.id, StudyOptions(data, **options))
 
 
+@pytest.mark.tier("release")
 async def test_changes_refer_to_the_last_approved_version():
     moved = {"columns": PLAN["columns"] | {"age": PLAN["columns"]["age"] | {"cuts": (40.0, 50.5, 60.0)}}}
     questions = []
@@ -42,6 +43,7 @@ async def test_changes_refer_to_the_last_approved_version():
         assert "adds '50.5'" in page
 
 
+@pytest.mark.tier("release")
 async def test_changes_include_those_to_a_version_from_which_the_owner_withdrew():
     async with study_cluster(1) as net:
         first = await net.start()
@@ -57,6 +59,7 @@ async def test_changes_include_those_to_a_version_from_which_the_owner_withdrew(
     assert f"changes since study {stricter.hex()[:8]}, which you ended: k: 5 (was: 20)" in notes
 
 
+@pytest.mark.tier("release")
 async def test_the_amended_version_is_compared_even_if_the_owner_ended_a_later_one():
     async with study_cluster(2) as net:
         first = await net.start()
@@ -95,6 +98,7 @@ async def test_an_omitted_column_stays_omitted_until_the_owner_includes_it():
         assert (is_change[-1], is_change) == (True, sorted(is_change))
 
 
+@pytest.mark.tier("release")
 async def test_changing_an_omission_after_a_query_is_warned_about():
     warning = "WARNING: you change whether you omit {!r}, after the study has had queries"
 
@@ -114,6 +118,7 @@ async def test_changing_an_omission_after_a_query_is_warned_about():
         assert warning.format("score") in await notes(include=["score"])
 
 
+@pytest.mark.tier("release")
 async def test_an_amendments_page_names_the_columns_that_stay_omitted():
     async with study_cluster(1) as net, dashboard(net.cluster) as (_, _, browser):
         await net.propose()
@@ -227,6 +232,7 @@ async def test_options_carry_over_from_another_branch_under_another_spelling_or_
             await net.approve("m1", "")
 
 
+@pytest.mark.tier("release")
 async def test_a_hint_that_a_new_one_overrides_no_longer_applies():
     async with study_cluster(1, analyst=False) as net:
         await net.propose()
@@ -239,6 +245,7 @@ async def test_a_hint_that_a_new_one_overrides_no_longer_applies():
         assert "WARNING: these options no longer apply: --read-as day-first" in notes
 
 
+@pytest.mark.tier("release")
 async def test_options_carry_over_if_the_owner_names_the_same_table_again():
     async with study_cluster(1, analyst=False) as net:
         await net.propose()
@@ -282,6 +289,7 @@ async def test_an_owner_approves_versions_only_in_the_order_of_their_proposals()
             await net.approve("m1", "")
 
 
+@pytest.mark.tier("release")
 async def test_an_amendment_stops_waiting_once_an_awaited_owner_has_approved_a_later_one():
     async with study_cluster(2, analyst=False) as net, client(net.cluster["m2"]) as other:
         first = await net.start()
@@ -299,6 +307,7 @@ async def test_an_amendment_stops_waiting_once_an_awaited_owner_has_approved_a_l
         assert (await other.studies.get())["id"] == later.hex()
 
 
+@pytest.mark.tier("release")
 async def test_approval_warns_that_a_lost_record_had_options():
     async with study_cluster(1, analyst=False) as net:
         first = await net.propose()
@@ -321,6 +330,7 @@ async def test_approval_warns_that_a_lost_record_had_options():
         assert not any("is lost" in note for note in reviewed["notes"])
 
 
+@pytest.mark.tier("release")
 async def test_approval_does_not_claim_that_the_data_differs_if_the_record_is_lost():
     async with study_cluster(2, analyst=False) as net:
         first = await net.start()

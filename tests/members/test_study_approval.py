@@ -75,7 +75,6 @@ async def test_an_amendment_reuses_the_data_and_choices_and_only_queried_cohorts
         assert unrelated["rule"] == "cohort-difference"
 
 
-@pytest.mark.tier("release")
 async def test_all_sites_check_their_own_cells_once_the_same_rows_were_pooled_with_other_owners():
     async with study_cluster(4, analyst=False) as net:
 

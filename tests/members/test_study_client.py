@@ -93,6 +93,7 @@ async def test_a_blocked_query_is_unblocked_by_the_remedy_that_the_approval_name
             await net.analyst.stats.count(study=study[:8])
 
 
+@pytest.mark.tier("release")
 async def test_amendments_fit_another_site_and_add_the_cohort_that_a_result_asks_for(tmp_path):
     rows = trial_rows(1)
     async with pair() as net:
@@ -188,12 +189,14 @@ async def test_an_unlisted_query_waits_for_a_person_and_the_quota_ends_the_study
             await net.analyst.stats.count()
 
 
+@pytest.mark.tier("release")
 async def test_a_study_needs_the_upgrade():
     async with pair(protocol=2) as net:
         with pytest.raises(InvalidArgument, match="lepton network upgrade"):
             await net.propose(trial_rows(1))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("automatic", "awaited"), [("count", "the daemon of m3 to respond"), ("glm", "m1, m2, m3 to approve it")]
 )
@@ -211,6 +214,7 @@ async def test_a_query_tells_a_stopped_daemon_from_a_missing_approval(automatic,
     assert any(f"{awaited}. This member has no connection to m3." in notice for notice in notices)
 
 
+@pytest.mark.tier("release")
 async def test_a_study_records_its_table_relative_to_the_members_folder():
     async with study_cluster(1, analyst=False) as net:
         folder, study = net.cluster["m1"].folder, await net.propose()

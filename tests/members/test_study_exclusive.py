@@ -165,6 +165,7 @@ async def test_an_owner_consents_by_command_dashboard_or_http_and_its_study_goes
         assert (await net.run(study=by_command))["result"]["rows"] == 130
 
 
+@pytest.mark.tier("release")
 async def test_a_draft_without_a_network_is_not_exclusive(tmp_path):
     table = write_table(tmp_path / "rows.csv")
 
@@ -174,6 +175,7 @@ async def test_a_draft_without_a_network_is_not_exclusive(tmp_path):
     assert "\nexclusive = false" in draft.text
 
 
+@pytest.mark.tier("release")
 async def test_before_protocol_5_drafts_are_exclusive_and_consent_needs_both_approvers():
     async with study_cluster(2, analyst=False, protocol=4, settings=TWO) as net, client(net.cluster["m1"]) as m1:
         file = net.cluster["m1"].folder.root / "study.toml"

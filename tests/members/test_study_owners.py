@@ -127,6 +127,7 @@ async def test_an_owner_is_not_exposed_by_a_smaller_study_that_was_proposed_afte
             await net.approve("m1")
 
 
+@pytest.mark.tier("release")
 async def test_the_command_and_the_dashboard_explain_the_choice_and_default_to_no():
     async with study_cluster(2, analyst=False) as net, dashboard(net.cluster) as (m1, _, browser):
         denied, allowed = (await net.propose()).hex(), (await net.start()).hex()

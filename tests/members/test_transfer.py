@@ -122,6 +122,7 @@ def bulk_bytes(cluster: Cluster, source: str, target: str) -> int:
     return cluster.memory.moved(OrgId(source), OrgId(target)).bulk
 
 
+@pytest.mark.tier("release")
 async def test_who_fetches_before_the_owner_has_decided_hears_that_its_request_waits(tmp_path: Path) -> None:
     async with Cluster(2, network="memory") as cluster:
         await add(cluster, tmp_path, chunks=3)
@@ -367,6 +368,7 @@ async def test_a_sealed_key_is_not_given_once_the_grant_is_revoked(tmp_path: Pat
             await anext(cluster["m2"].up.transport.fetch(M1, encode(ask_for(EnvelopeRequest(fetch)))))
 
 
+@pytest.mark.tier("release")
 async def test_copies_bring_a_lost_vault_back_and_serve_and_a_holder_that_lies_is_found_out(tmp_path: Path) -> None:
     async with Cluster(4, network="memory") as cluster:
         version = await add(cluster, tmp_path)
@@ -447,6 +449,7 @@ def copied_chunks(member: ClusterMember) -> list[Path]:
     return files_in(member.folder.vault / "replicas")
 
 
+@pytest.mark.tier("release")
 async def test_a_copy_comes_and_brings_the_vault_back_over_relays_alone(tmp_path: Path) -> None:
     async with Cluster(4, network="memory", refuses=lambda one, other, bulk: {one, other} == {M1, M2}) as cluster:
         await add(cluster, tmp_path, chunks=3)
@@ -473,6 +476,7 @@ async def test_a_copy_that_is_released_on_its_way_leaves_nothing(tmp_path: Path,
         await cluster.until(lambda: copied_chunks(cluster["m2"]) == [])
 
 
+@pytest.mark.tier("release")
 async def test_a_copy_stays_whole_when_another_of_the_same_chunks_is_released(tmp_path: Path) -> None:
     async with Cluster(3, network="memory") as cluster:
         version = await add(cluster, tmp_path, chunks=4)
@@ -496,6 +500,7 @@ async def test_a_copy_stays_whole_when_another_of_the_same_chunks_is_released(tm
         assert [told async for told in cluster["m1"].up.backend.restore_data("rows", 0)][-1]["done"] == 4
 
 
+@pytest.mark.tier("release")
 async def test_what_is_brought_back_takes_no_place_of_what_was_added_since(tmp_path: Path) -> None:
     async with Cluster(2, network="memory") as cluster:
         lost = await add(cluster, tmp_path, chunks=3)
@@ -512,6 +517,7 @@ async def test_what_is_brought_back_takes_no_place_of_what_was_added_since(tmp_p
         assert [vault(cluster["m1"]).verify(version) for version in kept] == [[], []]
 
 
+@pytest.mark.tier("release")
 async def test_an_adding_waits_until_a_version_is_brought_back(tmp_path: Path) -> None:
     wires = Wires()
     async with Cluster(2, network="memory", refuses=wires.refuses) as cluster:

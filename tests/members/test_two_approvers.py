@@ -97,6 +97,7 @@ async def test_a_study_needs_two_people_and_the_first_approval_survives_a_restar
         assert not any(b"Ethics checked" in path.read_bytes() for path in member.folder.root.glob("ledger.sqlite*"))
 
 
+@pytest.mark.tier("release")
 async def test_the_dashboard_guides_the_proposer_and_both_approvers(tmp_path):
     async with study_cluster(2, analyst=False, settings=TWO) as net, dashboard(net.cluster) as (m1, login, _):
         await add_rows(net.cluster, "m1/rows", (m1.folder.root / "rows.csv").read_text(), tmp_path)

@@ -178,6 +178,7 @@ async def test_pages_show_the_ledger_escaped_under_a_strict_policy():
         assert html.escape(EVIL) in answers[2][2]
 
 
+@pytest.mark.tier("release")
 async def test_a_job_of_three_at_version_1_names_the_absent_member_and_advises_the_upgrade():
     async with Cluster(members=4, network="memory", protocol=1) as cluster, dashboard(cluster) as (member, _, browser):
         terms = JobTerms("heart", "tests", ("m1", "m2", "m3"), 1, 2, b"{}", progress_deadline_ms=200)
@@ -196,6 +197,7 @@ async def test_a_job_of_three_at_version_1_names_the_absent_member_and_advises_t
         assert "lepton network upgrade" in text
 
 
+@pytest.mark.tier("release")
 async def test_the_pages_of_a_job_say_that_this_member_has_left_it():
     async with Cluster(members=4, network="memory") as cluster, dashboard(cluster) as (member, _, browser):
         terms = JobTerms("heart", "tests", ("m1", "m2", "m3"), 1, 2, b"{}", progress_deadline_ms=HOUR_MS // 6)
@@ -232,6 +234,7 @@ async def test_a_form_publishes_after_its_question_was_answered():
         assert "Study" in (await browser.open(headers["Location"]))[2]
 
 
+@pytest.mark.tier("release")
 async def test_what_cannot_be_done_is_said():
     async with served() as (_, _, browser):
         unknown, _, _ = await browser.open("/do/network.leave", {})
@@ -241,6 +244,7 @@ async def test_what_cannot_be_done_is_said():
         assert "No such job" in words
 
 
+@pytest.mark.tier("release")
 async def test_the_page_speaks_the_browsers_language_until_another_is_chosen():
     async with served() as (_, _, browser):
         _, _, chinese = await browser.open("/", **{"Accept-Language": "zh-CN,zh;q=0.9"})
@@ -252,6 +256,7 @@ async def test_the_page_speaks_the_browsers_language_until_another_is_chosen():
         assert '<html lang="en">' in english
 
 
+@pytest.mark.tier("release")
 async def test_a_member_runs_without_a_dashboard_where_it_may_or_can_have_none():
     async with Cluster(members=1, network="memory") as cluster:
         member = cluster["m1"]

@@ -180,6 +180,7 @@ async def test_a_person_without_a_mapped_group_is_refused_even_with_a_stored_rol
         assert (fields["identity"], fields["groups"]) == ("sso:u1", ["canteen"])
 
 
+@pytest.mark.tier("release")
 async def test_an_absent_groups_claim_is_named_even_if_userinfo_refuses(provider):
     async with with_sso(provider.issuer) as (member, login, _):
         for status in (200, 401):
@@ -195,6 +196,7 @@ async def test_an_absent_groups_claim_is_named_even_if_userinfo_refuses(provider
         assert "too many groups" in (await sign_in(login, provider, _claim_names={"groups": "src1"})).text
 
 
+@pytest.mark.tier("release")
 async def test_a_person_who_is_identified_by_a_hash_has_a_readable_name(provider):
     async with with_sso(provider.issuer) as (member, login, _):
         browser = await sign_in(login, provider, sub="k3+Zx/9a=", email="", upn="alice@north.example", groups="it")
@@ -212,6 +214,7 @@ async def test_a_person_who_is_identified_by_a_hash_has_a_readable_name(provider
         assert EVIL not in page
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("settings", "claims", "userinfo"),
     [
@@ -353,6 +356,7 @@ async def test_a_provider_that_hangs_does_not_block_links(monkeypatch):
             assert (status, "a request to http://127.0.0.1" in text) == (502, True)
 
 
+@pytest.mark.tier("release")
 async def test_the_provider_is_reached_through_the_members_proxy(tmp_path):
     for name, secret in (("oidc-secret", SECRET), ("proxy", "user:password")):
         (tmp_path / name).touch(0o600)
@@ -372,6 +376,7 @@ async def test_the_provider_is_reached_through_the_members_proxy(tmp_path):
     assert b"Basic dXNlcjpwYXNzd29yZA==" in requests[0]
 
 
+@pytest.mark.tier("release")
 async def test_a_wrong_set_up_is_explained(provider, monkeypatch):
     async with with_sso(provider.issuer) as (member, login, _):
         secret = member.folder.root / "oidc-secret"
@@ -415,5 +420,6 @@ def test_unsafe_settings_are_refused(change, message):
         Settings(org="m1", listen="127.0.0.1:7400", oidc=table)
 
 
+@pytest.mark.tier("release")
 def test_groups_can_be_mapped_to_every_role():
     assert get_args(get_args(Oidc.model_fields["roles"].annotation)[0]) == ROLES

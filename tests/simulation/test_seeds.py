@@ -46,6 +46,7 @@ def test_four_members_agree_with_one_byzantine_member(first):
     assert report.with_byzantine == 10
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("members", sample([1, 2, 3, 5, 6, 7, 10], 1, 2, 3, 5, 7))
 @pytest.mark.parametrize(("first", "seeds"), [(2_000, 1), in_release(2_001, 4)])
 def test_any_number_of_members_agrees_under_faults(members, first, seeds):
@@ -79,6 +80,7 @@ def test_every_seed_replays_to_the_same_head_and_trace(seeds):
     assert len({outcome.trace for pair in outcomes for outcome in pair}) == 2 * seeds
 
 
+@pytest.mark.tier("release")
 def test_real_signatures_decide_as_the_hashes_do():
     for seed in range(3):
         run_seed(Plan(seed=seed, byzantine=1, real_signatures=True))

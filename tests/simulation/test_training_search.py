@@ -19,6 +19,7 @@ def test_jobs_survive_random_faults(seed, tmp_path):
     run(draw(seed), tmp_path)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("on_disk", [False, True], ids=["recycled", "spooled"])
 @pytest.mark.parametrize("seed", sample(range(1, 61), 1, 2))
 def test_large_models_survive_random_faults(seed, on_disk, tmp_path):
@@ -33,6 +34,7 @@ def test_a_restarted_reducer_does_not_need_a_contributor_that_never_returns(kind
     run(Scenario(0, kind, 4, 3, aggregation, faults, (), 0.05), tmp_path)
 
 
+@pytest.mark.tier("release")
 def test_a_member_that_missed_a_round_fetches_the_optimizers_state(tmp_path):
     faults = (
         Fault((1, Phase.COMMITTING), 0, "kill", ("m3",), 1.5),
@@ -42,6 +44,7 @@ def test_a_member_that_missed_a_round_fetches_the_optimizers_state(tmp_path):
     assert reached["fetched the optimizer's state"]
 
 
+@pytest.mark.tier("release")
 def test_the_search_notices_an_optimizer_without_its_state(tmp_path):
     with BUGS["the server optimizer forgets its state"](), pytest.raises(Violation, match="not the aggregate"):
         run(Scenario(0, "robust", 4, 3, ROBUST, (), (), 0.005, optimizer="sgd"), tmp_path)
@@ -51,6 +54,7 @@ def query(count, *faults, veto=None):
     return Scenario(0, "exact", count, count, exact_options(count).aggregation, faults, (), 0.05, veto)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("count", [1, 2, pytest.param(4, marks=pytest.mark.tier("release"))])
 def test_a_query_survives_a_restart_in_every_phase(count, tmp_path):
     faults = (Fault(stage, 0, "kill", (f"m{at % count}",), 1.5) for at, stage in enumerate(STAGES))
@@ -82,6 +86,7 @@ def test_a_job_that_needs_a_restored_member_pauses(tmp_path):
     assert reached["paused for a restored member"] == 1
 
 
+@pytest.mark.tier("release")
 def test_the_search_notices_a_job_that_does_not_resume(tmp_path):
     outage = Fault((1, Phase.COMMITTING), 0, "kill", ("m3",), 4)
     with BUGS["present does not readmit"](), pytest.raises(Violation, match="did not resume"):

@@ -91,6 +91,7 @@ async def test_items_survive_a_killed_worker_and_a_killed_process(cluster, tls):
     assert (tls / "out" / "29" / "copy").read_text() == "rows"
 
 
+@pytest.mark.tier("release")
 async def test_capacity_follows_the_cluster_and_problems_are_reported(cluster, tls):
     address, workers = cluster
     terms = Compute(scheduler=address, ca_file="missing.pem", cert_file="ca.pem", key_file="key.pem")

@@ -48,6 +48,7 @@ def simulated(name, sites):
     )
 
 
+@pytest.mark.tier("release")
 def test_scaffold_follows_algorithm_1_of_its_paper(sites):
     model, loss = initial()
     control, controls = 0, [0] * len(sites)

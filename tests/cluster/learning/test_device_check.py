@@ -30,6 +30,7 @@ async def test_a_missing_device_fails_the_approval_before_the_data_is_read(tmp_p
         await learner.close_all()
 
 
+@pytest.mark.tier("release")
 async def test_the_check_reports_a_missing_device():
     report = await DeviceCheck("cuda", None).run(trains=False)
 

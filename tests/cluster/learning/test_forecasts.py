@@ -228,6 +228,7 @@ def test_extract_shorter_than_a_drift_gets_a_note(train, first, last, is_noted):
     assert "too short" not in output
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     "command",
     [

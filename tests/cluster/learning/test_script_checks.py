@@ -132,6 +132,7 @@ def assert_names_each_flaw(notes):
         assert [note for note in notes if flaw in note and "WARNING" in note], notes
 
 
+@pytest.mark.tier("release")
 def test_a_simulation_names_each_flaw_and_its_checks_leave_no_trace(tmp_path):
     data = write(tmp_path, FLAWED)
 
@@ -187,6 +188,7 @@ def test_a_sound_script_gets_the_pooled_dice_and_exports_its_totals(tmp_path, mo
         lepton.load_sums("model.pt")
 
 
+@pytest.mark.tier("release")
 def test_rounded_scores_that_become_undefined_do_not_select_the_untrained_model(tmp_path):
     data = write(tmp_path, HEALTHY, sites=2)
 
@@ -198,6 +200,7 @@ def test_rounded_scores_that_become_undefined_do_not_select_the_untrained_model(
     assert any(note.startswith("This job does not pool dice") for note in result["notes"])
 
 
+@pytest.mark.tier("release")
 def test_unsaved_weights_are_named_although_the_average_scores_like_the_largest_site(tmp_path):
     data = write(tmp_path, BINARIZED, sites=3)
 

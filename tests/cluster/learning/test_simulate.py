@@ -251,6 +251,7 @@ def doubtful_script(write_script, tmp_path, monkeypatch):
     (tmp_path / "train.py").write_text(source.replace("INSIDE", 'os.getenv("NOISE_SCALE")'))
 
 
+@pytest.mark.tier("release")
 def test_quiet_keeps_the_warnings(doubtful_script):
     with pytest.warns(UserWarning, match="NOISE_SCALE|all sites: .* without opening your data") as caught:
         result = lepton.simulate("train.py", ["north.pt", "south.pt"], arguments=[0.05], quiet=True)
@@ -294,6 +295,7 @@ def test_partial_means_counts_and_exports_are_explained(table, tmp_path, capsys)
     assert "model.pt lacks the scaling" in result.notes[-1]
 
 
+@pytest.mark.tier("release")
 def test_clipping_gets_one_warning_whose_remedy_works(write_script):
     write_script("model[2].bias.data += 100")
     options = {"data": ["north.pt", "south.pt"], "arguments": [0], "rounds": 2}
@@ -309,6 +311,7 @@ def test_clipping_gets_one_warning_whose_remedy_works(write_script):
     assert widened.rounds[-1].score == pytest.approx(200**2, rel=0.03)
 
 
+@pytest.mark.tier("release")
 def test_a_round_that_outgrows_16_bits_is_a_warning(write_script, tmp_path):
     inside = 'optimizer.param_groups[0]["lr"] = 0.03 if epoch == 10 else 1e-6'
     (tmp_path / "train.py").write_text(SCRIPT.replace("INSIDE", inside).replace("8", "128"))

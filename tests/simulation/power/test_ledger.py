@@ -20,6 +20,7 @@ async def test_no_acknowledged_block_is_lost(recorded: Path, seed: int, blocks: 
     assert crashes.blocks > blocks // 2
 
 
+@pytest.mark.tier("release")
 async def test_a_long_life_moves_the_log_into_the_database(recorded: Path) -> None:
     """Or the crashes above would never hit a checkpoint in the middle."""
     journal, life_folder = Journal(), recorded / "life"
