@@ -29,7 +29,7 @@ EXTRAS: Final = {
     "readstat": ("pyreadstat>=1.3.8",),
     "s3": ("s3fs>=2025.3",),
     "sql": (_SQLALCHEMY,),
-    "tables": ("numpy>=2", "pyarrow>=26", "scipy>=1.13"),
+    "tables": ("numpy>=2", "pyarrow>=26", "scipy>=1.13", "tzdata>=2026.6"),
 }
 """The requirements of the extras that messages advise, as in pyproject.toml. `tables` is the small client's."""
 _TABLES_PACKAGES: Final = ("numpy", "pyarrow", "scipy")
@@ -40,6 +40,7 @@ COMPLETE_MODULES: Final = frozenset(
         *_TABLES_PACKAGES,
         *("PIL", "aiosqlite", "blake3", "cryptography", "fsspec", "google", "jinja2", "nacl", "opacus"),
         *("prometheus_client", "psutil", "safetensors", "starlette", "torch", "uvicorn", "zeroconf", "zstandard"),
+        "tzdata",
         *("fcntl", "pwd", "resource"),
     }
 )

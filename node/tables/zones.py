@@ -2,11 +2,16 @@
 
 Only a named zone, such as Europe/Berlin, converts between times with and without an offset. An offset or UTC says how a
 file was written, but not what the clocks showed where another file was.
+
+The rules of a named zone come from the package tzdata, so that members with different operating systems compute the
+same hours. `zoneinfo` alone would prefer the system's database, which here only supplies what tzdata lacks.
 """
 
 from dataclasses import dataclass
 from datetime import UTC as UTC_INFO
 from datetime import datetime, timedelta
+from functools import cache, lru_cache
+from importlib import resources
 from typing import Any, Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
@@ -25,6 +30,7 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC_INFO)
 _RANGE_S: Final = (-62_000_000_000, 253_000_000_000)
 """The years 5 to 9987, which `datetime` can convert to any zone."""
 _SAMPLED_TIMES: Final = 8
+_CACHED_ZONES_MAX: Final = 64
 _COMMON_ZONES: Final = (
     *("Europe/London", "Europe/Berlin", "Europe/Athens", "Australia/Sydney", "Pacific/Auckland"),
     *("America/New_York", "America/Chicago", "America/Denver", "America/Los_Angeles"),
@@ -168,13 +174,26 @@ def _instants(local: Seconds, zone: str) -> tuple[Seconds, Seconds]:
     return first, last
 
 
+@cache
+def _packaged_zones() -> frozenset[str]:
+    """The names in tzdata. Empty if it is not installed, as in a program's environment with an earlier release."""
+    try:
+        return frozenset(resources.files("tzdata").joinpath("zones").read_text("utf-8").split())
+    except ModuleNotFoundError:
+        return frozenset()
+
+
+@lru_cache(_CACHED_ZONES_MAX)
 def _rules(zone: str) -> ZoneInfo:
+    if zone in _packaged_zones():
+        with resources.files("tzdata").joinpath(f"zoneinfo/{zone}").open("rb") as file:
+            return ZoneInfo.from_file(file, key=zone)
     try:
         return ZoneInfo(zone)
     except (ZoneInfoNotFoundError, ValueError, OSError) as error:
         raise TableError(
-            f"unknown time zone {zone}: use a name such as Europe/Berlin. If the name is right, install the package "
-            "tzdata"
+            f"unknown time zone {zone}: use a name such as Europe/Berlin. If the name is right, run: "
+            "pip install --upgrade tzdata"
         ) from error
 
 
@@ -187,7 +206,7 @@ def _look_up(seconds: NDArray[np.int64], rules: ZoneInfo) -> Seconds:
 
 def _matching_zone(instants: Seconds, offsets: Seconds) -> str:
     """The name of a zone that has these offsets at these instants, if there is one."""
-    known = set(filter(is_zone, available_timezones()))
+    known = set(filter(is_zone, _packaged_zones() or available_timezones()))
     sample = np.unique(offsets, return_index=True)[1][:_SAMPLED_TIMES]
     for name in (*filter(known.__contains__, _COMMON_ZONES), *sorted(known)):
         fits_sample = np.array_equal(utc_offsets(instants[sample], name), offsets[sample])

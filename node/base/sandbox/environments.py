@@ -27,6 +27,8 @@ ENVIRONMENT_VARIABLE: Final = "LEPTON_ENVIRONMENT"
 """The environment in which a command runs programs, unless an option names another."""
 _OPTIONAL: Final = ("onnx", "onnxscript")
 """An export imports these in the program's process."""
+_DISPENSABLE: Final = ("tzdata",)
+"""An environment with an earlier release of Lepton lacks these dependencies, and programs still run there."""
 _PROBE_S: Final = 60
 _PROBE: Final = """
 import json, site, sys, sysconfig
@@ -64,7 +66,8 @@ class Environment:
         installed = _by_name(site_folders)
         borrowed = _missing_dependencies(installed)
         is_same_python = abi == sysconfig.get_config_var("SOABI")
-        if not is_same_python and any(canonicalize_name(one.name) not in installed for one in own_requirements()):
+        needed = {canonicalize_name(one.name) for one in own_requirements() if one.name not in _DISPENSABLE}
+        if not is_same_python and not needed.issubset(installed):
             raise UnusableEnvironment(
                 f"The environment {self.name} has Python {version[0]}.{version[1]}, so it cannot use the packages of "
                 f"Lepton's Python {sysconfig.get_python_version()}. Install Lepton in it, or create it with: {create}"

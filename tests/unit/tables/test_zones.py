@@ -1,6 +1,9 @@
 """Times in zones, compared with Python's `datetime`."""
 
+import subprocess
+import sys
 from datetime import UTC, datetime, timedelta
+from importlib import resources
 from zoneinfo import ZoneInfo
 
 import numpy as np
@@ -79,3 +82,17 @@ def test_an_unknown_zone_is_an_error(zone):
 )
 def test_a_zone_is_inferred_from_the_offsets(cells, zone):
     assert infer_zone(pa.chunked_array([cells]))[0] == zone
+
+
+@pytest.mark.parametrize(("setup", "offset_s"), [("pass", 3_600), ("sys.modules['tzdata'] = None", 9 * 3_600)])
+def test_the_rules_of_the_system_apply_only_without_tzdata(tmp_path, monkeypatch, setup, offset_s):
+    # This system's database gives Berlin the rules of Tokyo.
+    (tmp_path / "Europe").mkdir()
+    (tmp_path / "Europe/Berlin").write_bytes(resources.files("tzdata").joinpath("zoneinfo/Asia/Tokyo").read_bytes())
+    monkeypatch.setenv("PYTHONTZPATH", str(tmp_path))
+    code = f"import sys, numpy; {setup}; from node.tables.zones import utc_offsets; "
+    code += "print(*utc_offsets(numpy.zeros(1), 'Europe/Berlin'))"
+
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+
+    assert float(result.stdout) == offset_s
