@@ -1,23 +1,31 @@
-"""scripts/environment.py: the choice of interpreter and of torch's build."""
+"""scripts/environment.py: the choice of interpreter, and the Macs that it refuses."""
 
 import ast
 import os
 import runpy
 import subprocess
 import sys
-from pathlib import Path
+from importlib.util import find_spec
 
 import pytest
 
-SCRIPTS = Path(__file__).resolve().parents[3] / "scripts"
-INDEX = "https://user:secret@mirror.example/cpu"
+from tests.tools import ROOT
+
+SCRIPTS = ROOT / "scripts"
 
 
-def run_as(version, folder):
-    """Run a script that enters the environment, on what appears to be that version of Python."""
+def run_as(version, folder, mac=None):
+    """Run a script that enters the environment, on what appears to be that version of Python.
+
+    `mac` is the CPU and the version of macOS.
+    """
     (folder / "environment.py").write_text((SCRIPTS / "environment.py").read_text())
-    pretend = f"sys.version_info = {version}; sys.version = '{version[0]}.{version[1]}'; del sys.orig_argv"
-    (folder / "script").write_text(f"import sys, environment; {pretend}; environment.enter()")
+    lines = ["import platform, sys, environment", "del sys.orig_argv", "sys.platform = 'linux'"]
+    lines += [f"sys.version_info = {version}", f"sys.version = '{version[0]}.{version[1]}'"]
+    if mac:
+        lines += ["sys.platform = 'darwin'", f"platform.machine = lambda: {mac[0]!r}"]
+        lines += [f"platform.mac_ver = lambda: [{mac[1]!r}]"]
+    (folder / "script").write_text("\n".join([*lines, "environment.enter()"]))
     command = [sys.executable, "-S", "script", "--option"]
     return subprocess.run(command, cwd=folder, env={"PATH": str(folder)}, capture_output=True, text=True, check=False)
 
@@ -37,41 +45,30 @@ def test_a_python_that_is_too_new_gets_the_reason(tmp_path):
     assert "needs Python 3.11 to 3.14; this is 3.15, for which the dependency cel-expr-python" in result.stderr
 
 
+@pytest.mark.parametrize(
+    ("python", "mac", "reason"),
+    [
+        ((3, 12), ("x86_64", "15.1"), "no build for Intel Macs"),
+        ((3, 12), ("arm64", "13.6.1"), "needs macOS 14 or later; this is macOS 13.6.1"),
+        ((3, 9), ("arm64", "13.6.1"), "needs macOS 14 or later"),
+        ((3, 9), ("arm64", "14.0"), "needs Python 3.11 to 3.14"),
+    ],
+)
+def test_an_unsupported_mac_gets_the_reason_before_anything_is_installed(tmp_path, python, mac, reason):
+    result = run_as(python, tmp_path, mac)
+
+    assert result.returncode == 1
+    assert reason in result.stderr
+    assert "creating the environment" not in result.stderr
+
+
 def test_every_script_parses_on_python_3_9():
     for script in SCRIPTS.iterdir():
         if script.is_file() and (os.access(script, os.X_OK) or script.suffix == ".py"):
             ast.parse(script.read_text(), script.name, feature_version=(3, 9))
 
 
-@pytest.fixture
-def install_torch(tmp_path, monkeypatch):
-    """Installs torch with a pip that fails, and prints its index and arguments."""
-    (tmp_path / "bin").mkdir()
-    (tmp_path / "bin" / "python").write_text('#!/bin/sh\necho "index=${PIP_INDEX_URL##*@} $*"; exit 1\n')
-    (tmp_path / "bin" / "python").chmod(0o700)
-    monkeypatch.delenv("PIP_INDEX_URL", raising=False)
-    monkeypatch.delenv("TORCH_INDEX", raising=False)
-    return lambda: runpy.run_path(str(SCRIPTS / "environment.py"))["install_torch"](tmp_path)
+def test_the_modules_that_are_compiled_for_the_demo_exist():
+    modules = runpy.run_path(str(SCRIPTS / "environment.py"))["DEMO_MODULES"]
 
-
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux gets the CUDA build")
-def test_the_cuda_download_is_announced_before_it_starts(install_torch, capsys):
-    with pytest.raises(SystemExit):
-        install_torch()
-
-    before, _, pip = capsys.readouterr().err.partition("index= ")
-    assert "CUDA" in before
-    assert "TORCH_INDEX" in before
-    assert "install --no-compile torch==" in pip
-
-
-def test_torch_comes_from_the_chosen_index_whose_password_is_not_shown(install_torch, capsys, monkeypatch):
-    monkeypatch.setenv("TORCH_INDEX", INDEX)
-
-    with pytest.raises(SystemExit) as failure:
-        install_torch()
-
-    output = capsys.readouterr().err + str(failure.value)
-    assert "index=mirror.example/cpu" in output
-    assert "CUDA" not in output
-    assert "secret" not in output
+    assert [module for module in modules if find_spec(module) is None] == []
