@@ -4,6 +4,9 @@ Counted over the whole process tree: private memory (also swapped), page tables,
 POSIX shared memory and the sandbox's tmpfs folders. What processes share counts once. Libraries and input files don't
 count. Shared mappings count at their full size, because their pages stay allocated when they leave the resident set.
 
+That applies to Linux. Elsewhere, the measure is the sum of the resident sizes, which counts libraries and shared pages
+once for each process.
+
 A running task is measured up to 20 times a second, so this module avoids `pathlib` and buffered files.
 """
 
@@ -69,7 +72,7 @@ def memory_used(tree: Collection[psutil.Process], *, inputs: Collection[FileId] 
     Up to `exact_above` the result is a cheap upper bound, which counts pages shared by forks once for each process.
     """
     if sys.platform != "linux":
-        return _unique_bytes(tree)
+        return _resident_bytes(tree)
     statuses = dict(entry for process in tree if (entry := _status(process.pid)) is not None)
     shared = _shared_bytes(statuses, inputs)
     bound = shared + sum(_private_bytes(status, {}) for status in statuses.values())
@@ -94,11 +97,12 @@ def _tree_pids(root: int) -> list[int]:
     return list(dict.fromkeys(pids))
 
 
-def _unique_bytes(tree: Iterable[psutil.Process]) -> int:
+def _resident_bytes(tree: Iterable[psutil.Process]) -> int:
+    """On macOS, only root may read the unique set size of another process."""
     total = 0
     for process in tree:
         with suppress(psutil.Error):
-            total += process.memory_full_info().uss
+            total += process.memory_info().rss
     return total
 
 

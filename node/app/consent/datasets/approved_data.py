@@ -332,8 +332,9 @@ def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _Decry
         descriptor = memory_file(name)
         if descriptor is None:
             raise LearnerError(
-                "cannot decrypt the data set: this system has no in-memory files. Approve the job with a plain "
-                "file in the member's folder, or run the member on Linux"
+                f"cannot use {chosen.data}: on macOS, jobs and studies cannot read the vault, because its data is "
+                "decrypted to in-memory files, which only Linux has. Approve with --data and an unencrypted file, "
+                "or run the member on Linux"
             )
         with ExitStack() as stack:
             stack.callback(os.close, descriptor)

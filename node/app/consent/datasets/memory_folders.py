@@ -30,7 +30,10 @@ _WATCHDOG: Final = 'trap "" HUP INT TERM; echo; read -r line; command -p rm -rf 
 def memory_folder(size_bytes: int) -> Iterator[Path]:
     """Yield an empty folder, and delete it afterwards. Raises `LearnerError`, `OSError`."""
     if not MEMORY_ROOT.is_dir():
-        raise LearnerError(f"cannot decrypt a folder: this system has no {MEMORY_ROOT}. Run the member on Linux")
+        raise LearnerError(
+            f"cannot decrypt a folder: this system has no {MEMORY_ROOT}. On macOS, jobs cannot read the vault. "
+            "Approve with --data and an unencrypted folder, or run the member on Linux"
+        )
     remove_abandoned_folders()
     if (free_bytes := shutil.disk_usage(MEMORY_ROOT).free) < size_bytes:
         raise LearnerError(

@@ -78,6 +78,13 @@ async def test_a_version_of_the_vault_is_read_through_a_link_and_is_on_no_disk(d
     assert not path.parent.exists()
 
 
+async def test_without_in_memory_files_the_error_names_macos_and_the_alternative(desk: Desk, monkeypatch):
+    monkeypatch.setattr("node.app.consent.datasets.approved_data.memory_file", lambda _name: None)
+
+    with pytest.raises(LearnerError, match=r"on macOS, jobs and studies cannot read the vault.*--data"):
+        await desk.rows.choose(desk.job, SelectedDataSet("ada/patients", 1))
+
+
 async def test_after_a_restart_the_same_version_is_opened_again(desk: Desk):
     desk.approve(SelectedDataSet("ada/patients", 1))
     again = desk.started()

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import psutil
 import pytest
@@ -44,3 +45,19 @@ def test_process_tree_includes_grandchildren_and_the_children_of_threads(monkeyp
     assert len(others) == 3
     assert sorted(others) == sorted(expected)
     assert process_tree(root.pid) == []
+
+
+class MacProcess:
+    """Another process, as psutil shows it on macOS to a user who is not root."""
+
+    def memory_info(self):
+        return SimpleNamespace(rss=100)
+
+    def memory_full_info(self):
+        raise psutil.AccessDenied
+
+
+def test_memory_is_measured_on_macos_without_root(monkeypatch):
+    monkeypatch.setattr(memory, "sys", SimpleNamespace(platform="darwin"))
+
+    assert memory.memory_used([MacProcess(), MacProcess()]) == 200
