@@ -10,18 +10,25 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from node.app.folder.creation import create_member, draft_network, install_network, sign_network
 from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
+from node.base.extras import optional_imports
 from node.base.types import OrgId, Parameters
 from node.edge.rpc import OperatorClient, OperatorError
 from node.edge.rpc.shapes import Status
 from node.edge.storage import make_private_folder, write_atomically
 
-START_S_MAX = 60.0
-"""The startup timeout for up to four daemons. It scales linearly for more."""
+with optional_imports("psutil"):
+    import psutil
+
+STALL_S_MAX = 60.0
+"""How long up to four starting daemons may make no progress. It scales linearly for more."""
+START_S_MAX = 900.0
+"""Ends a start that only appears to progress, such as that of a daemon in an endless loop. It scales likewise."""
 STOP_S_MAX = 15.0
 POLL_S = 0.1
 LOG = "daemon.log"
@@ -29,6 +36,17 @@ LOG = "daemon.log"
 
 class ClusterError(ExplainedError):
     """A local network failed to start or to reach a state in time."""
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class _Progress:
+    """How far a daemon has come in its start. A greater value is further."""
+
+    is_answering: bool = False
+    connected_peers: int = 0
+    is_connected: bool = False
+    """To all of its peers."""
+    cpu_s: float = 0.0
 
 
 class ProcessCluster:
@@ -128,14 +146,43 @@ class ProcessCluster:
         return [sys.executable, "-P", "-m", "node.cli", "--dir", str(self.folder(org)), "run", "--log-json"]
 
     async def start(self) -> None:
-        """Start all daemons and wait until they are connected to each other. Raises `ClusterError`."""
+        """Start all daemons and wait until they are connected to each other. Raises `ClusterError`.
+
+        A busy machine may need minutes, so the wait continues while any daemon makes progress: it uses CPU time
+        before it answers, answers for the first time, or connects to more peers.
+        """
         for org in self.orgs:
             self.launch(org)
-        await self.until(
-            lambda statuses: all(peer["connected"] for status in statuses.values() for peer in status["peers"]),
-            "all members to connect",
-            START_S_MAX * max(1.0, len(self.orgs) / 4),
-        )
+        scale = max(1.0, len(self.orgs) / 4)
+        clock = asyncio.get_running_loop().time
+        started_s = progressed_s = clock()
+        furthest = dict.fromkeys(self.orgs, _Progress())
+        while True:
+            current = {org: await self._progress(org) for org in self.orgs}
+            waiting = [org for org in self.orgs if not current[org].is_connected]
+            if not waiting:
+                return
+            for org in self.orgs:
+                if current[org] > furthest[org]:
+                    furthest[org] = current[org]
+                    progressed_s = clock()
+            is_stalled = clock() - progressed_s > STALL_S_MAX * scale
+            if is_stalled or clock() - started_s > START_S_MAX * scale:
+                raise ClusterError(
+                    f"timed out after {clock() - started_s:.0f} s waiting for {', '.join(waiting)} to connect; "
+                    f"the last progress was {clock() - progressed_s:.0f} s ago. See {self.root}/*/{LOG}"
+                )
+            await asyncio.sleep(POLL_S)
+
+    async def _progress(self, org: OrgId) -> _Progress:
+        """Raises `ClusterError` if the daemon has exited."""
+        try:
+            statuses = await self.statuses([org])
+        except OperatorError:
+            return _Progress(cpu_s=_cpu_s(self._processes[org].pid))
+        # Its CPU time no longer counts, because answering these requests uses some.
+        links = [peer["connected"] for peer in statuses[org]["peers"]]
+        return _Progress(is_answering=True, connected_peers=sum(links), is_connected=all(links))
 
     async def statuses(self, orgs: Sequence[str] | None = None) -> dict[str, Status]:
         """The status of each daemon. Raises `ClusterError` if a daemon has exited, or `OperatorError`."""
@@ -231,6 +278,14 @@ def ended_well(processes: Sequence[subprocess.Popen[bytes]]) -> list[int]:
             process.terminate()
             process.send_signal(signal.SIGCONT)
     return [_wait_or_kill(process) for process in processes]
+
+
+def _cpu_s(pid: int) -> float:
+    try:
+        times = psutil.Process(pid).cpu_times()
+    except psutil.Error:
+        return 0.0  # It has just exited, which the next request for its status reports.
+    return times.user + times.system
 
 
 def _wait_or_kill(process: subprocess.Popen[bytes]) -> int:
