@@ -24,7 +24,7 @@ MODULE = [sys.executable, "-P", "-m", "node.cli", "spawn"]
 FORKED_BY_DEFAULT = pytest.mark.parametrize(
     "forked", [pytest.param(True, id="fork"), pytest.param(False, id="exec", marks=pytest.mark.tier("release"))]
 )
-"""A run with exec takes about a minute of CPU, so CI has only one: the test with `--keep`."""
+"""A run with exec takes about a minute of CPU."""
 MEMBER_KEYS = {
     "org", "pid", "dir", "height", "head_digest", "positives", "negatives", "auc_alone", "auc_together",
     "accuracy_alone", "accuracy_together", "r_squared_together", "mean_error_together", "metrics_alone",
@@ -88,6 +88,7 @@ def until_training(site, spawned, tmp_path, tools) -> list[psutil.Process]:
     return site.daemons()
 
 
+@pytest.mark.tier("quick")
 @FORKED_BY_DEFAULT
 def test_four_hospitals_train_together_and_nothing_is_left_running(spawn, tmp_path, tools, forked):
     site = tools.Site(tmp_path / "net", ORGS)

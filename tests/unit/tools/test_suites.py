@@ -1,82 +1,116 @@
-"""How `scripts/test` chooses a suite, orders its files and reports on them."""
-
-import json
-import shutil
-import subprocess
-import sys
+"""How `scripts/test` reads its command line."""
 
 import pytest
 
 from tests.tools import ROOT
-from tests.tools.suites.command import implied_suite, pytest_arguments
-from tests.tools.suites.durations import UNKNOWN_FOLDER_S, estimate
-from tests.tools.suites.table import SUITES
+from tests.tools.suites import durations
+from tests.tools.suites.command import parse, pytest_arguments
+from tests.tools.suites.table import SETUPS
+from tests.tools.suites.tiers import tiers_of_file
+
+IN_CI = "integrations sandbox gpu r none"
+EARLIER_NAMES = (
+    "default extended sandbox gpu integrations r long integrations-long r-long mps cuda minimums browser dask slurm "
+    "clouds networks containers manifests mariadb mlflow programs laptop package release"
+)
+
+
+def arguments_for(line):
+    plan = parse(line.split())
+    return pytest_arguments(plan.setups[0], plan.tiers, plan.arguments, cores=4)
 
 
 @pytest.mark.parametrize(
-    ("arguments", "suite"),
+    ("line", "tiers", "setups"),
     [
-        ([], "default"),
-        (["-x", "-n", "4", "--ignore", "tests/external/r"], "default"),
-        (["--long"], "ordinary"),
-        (["-k", "codec"], "ordinary"),
-        (["tests"], "ordinary"),
-        (["tests/members/recordings"], "ordinary"),
-        (["tests/external/r/"], "r"),
-        ([f"{ROOT}/tests/external/flower/test_adapter.py::test_one", "tests/external/oracles"], "integrations"),
+        ("", "quick", "none"),
+        ("-x -n 4 --ignore tests/external/r", "quick", "none"),
+        ("--suite quick", "quick", "none"),
+        ("--suite ci", "quick ci", IN_CI),
+        ("--suite ci --skip-earlier", "ci", IN_CI),
+        ("--suite release", "quick ci release", " ".join(SETUPS)),
+        ("--suite release --resume", "quick ci release", " ".join(SETUPS)),
+        ("--suite release tests/members", "quick ci release", "none"),
+        ("--suite release --with r", "quick ci release", "r"),
+        ("--with r", "quick ci", "r"),
+        ("--with browser", "quick ci release", "browser"),
+        ("-k codec", "quick ci", "none"),
+        ("tests", "quick ci", "none"),
+        ("tests/external/r/", "quick ci", "r"),
+        (f"{ROOT}/tests/external/flower/test_adapter.py::test_one tests/external/oracles", "quick ci", "integrations"),
+        ("--quick", "quick", "none"),
+        ("--suite default", "quick", "none"),
+        ("--suite extended", "ci", "none"),
+        ("--suite long", "release", "none"),
+        ("--long", "release", "none"),
+        ("--long tests/external/flower", "release", "integrations"),
+        ("--suite r --long", "release", "r"),
+        ("--suite r-long -k mice", "release", "r"),
+        ("--suite sandbox", "quick ci", "sandbox"),
     ],
 )
-def test_arguments_imply_a_suite(arguments, suite):
-    assert implied_suite(arguments).name == suite
+def test_command_line_selects_tiers_and_setups(line, tiers, setups):
+    plan = parse(line.split())
+
+    assert " ".join(plan.tiers) == tiers
+    assert " ".join(setup.name for setup in plan.setups) == setups
 
 
-def test_paths_of_two_suites_are_rejected():
-    with pytest.raises(SystemExit, match=r"different suites \(browser, r\)"):
-        implied_suite(["tests/external/r", "tests/external/browser"])
+def test_every_earlier_name_of_a_suite_is_accepted():
+    assert all(parse(["--suite", name]).setups for name in EARLIER_NAMES.split())
+
+
+def test_paths_of_two_setups_are_rejected():
+    with pytest.raises(SystemExit, match=r"different setups \(browser, r\)"):
+        parse(["tests/external/r", "tests/external/browser"])
+
+
+@pytest.mark.parametrize("line", ["--resume", "--suite ci --resume", "--suite release --resume -k codec"])
+def test_only_the_whole_release_tier_is_resumed(line, capsys):
+    with pytest.raises(SystemExit):
+        parse(line.split())
+
+    assert "--resume continues a run of --suite release" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
-    ("arguments", "workers"),
+    ("line", "workers"),
     [
-        ([], 5),
-        (["tests/unit"], 5),
-        (["--pdb"], 0),
-        (["tests/external/browser"], 0),
-        (["tests/a.py::b", "tests/a.py::c"], 0),
+        ("", 5),
+        ("tests/unit", 5),
+        ("--pdb", 0),
+        ("tests/external/browser", 0),
+        ("tests/a.py::b tests/a.py::c", 0),
+        ("tests/a.py --record-durations", 1),
     ],
 )
-def test_number_of_workers(arguments, workers):
-    assert f"--numprocesses={workers}" in pytest_arguments(implied_suite(arguments), arguments, cores=4)
+def test_number_of_workers(line, workers):
+    assert f"--numprocesses={workers}" in arguments_for(line)
 
 
-def test_named_paths_replace_those_of_the_suite():
-    assert "tests/unit" in pytest_arguments(SUITES["minimums"], ["-k", "node"], cores=1)
-    assert "tests/unit" not in pytest_arguments(SUITES["minimums"], ["tests/unit/tables"], cores=1)
+def test_named_paths_replace_those_of_the_setup():
+    assert "tests/unit" in arguments_for("--with minimums -k node")
+    assert "tests/unit" not in arguments_for("--with minimums tests/unit/tables")
 
 
-def test_unknown_file_gets_the_mean_of_its_folder(tmp_path):
-    table = tmp_path / "durations.json"
-    table.write_text(json.dumps({"one": {"a/x": 2, "a/y": 6}, "two": {"a/x": 10}}))
+@pytest.mark.parametrize(
+    ("text", "tiers"),
+    [
+        ("", {"quick", "release"}),
+        ("@pytest.mark.tier(CI)", {"quick", "ci", "release"}),
+        ("pytestmark = pytest.mark.tier(CI)", {"ci", "release"}),
+        ("pytestmark = [\n    pytest.mark.real_exec,\n    pytest.mark.tier(CI),\n]", {"ci", "release"}),
+        ("pytestmark = [pytest.mark.real_exec]\n@pytest.mark.tier(CI)", {"quick", "ci", "release"}),
+    ],
+)
+def test_text_of_a_file_shows_its_tiers(text, tiers, tmp_path):
+    (tmp_path / "test_it.py").write_text(text.replace("CI", '"ci"'))
 
-    assert estimate(["a/x", "a/new", "b/new"], "one", table) == {"a/x": 2, "a/new": 4, "b/new": UNKNOWN_FOLDER_S}
-    assert estimate(["a/x"], None, table) == {"a/x": 12}
+    assert tiers_of_file(tmp_path / "test_it.py", "quick") == tiers
 
 
-@pytest.mark.slow
-def test_run_starts_with_the_longest_file_reports_failures_at_once_and_records_durations(tmp_path):
-    shutil.copytree(ROOT / "tests" / "tools", tmp_path / "tests" / "tools")
-    for name in ("pyproject.toml", "tests/__init__.py", "tests/conftest.py"):
-        shutil.copy(ROOT / name, tmp_path / name)
-    for name in "ab":
-        (tmp_path / "tests" / f"test_{name}.py").write_text(f"def test_it(): raise ValueError('from {name}')")
-    table = tmp_path / "tests" / "durations.json"
-    table.write_text(json.dumps({"extended": {"tests/test_b.py": 900, "tests/test_gone.py": 1}, "r": {"kept": 1}}))
-    arguments = pytest_arguments(SUITES["extended"], ["-n1", "--record-durations"], cores=1)
+def test_expected_time_includes_earlier_tiers_and_repeats():
+    record = {"quick": {"a": 120}, "ci": {"a": 240, "b": 120}, "gpu": {"a": 120}, "release": {"a": 9000}}
 
-    run = subprocess.run([sys.executable, "-m", "pytest", *arguments], cwd=tmp_path, capture_output=True, text=True)
-
-    progress = run.stdout.partition("= FAILURES =")[0]
-    assert progress.index("ValueError: from b") < progress.index("FAILED in call: tests/test_a.py::test_it")
-    recorded = json.loads(table.read_text())
-    assert list(recorded["extended"]) == ["tests/test_a.py", "tests/test_b.py"]
-    assert recorded["r"] == {"kept": 1}
+    assert durations.expected_minutes("quick", record) == durations.BUDGETS["quick"].overhead_minutes + 1
+    assert durations.expected_minutes("ci", record) == durations.BUDGETS["ci"].overhead_minutes + 5

@@ -400,7 +400,6 @@ async def test_a_peer_that_serves_corrupt_histograms_ends_the_job(tmp_path):
         assert await failure(world) in ("m0 left: received-corrupt-data", "m1 left: received-corrupt-data")
 
 
-@pytest.mark.tier("release")
 async def test_a_peer_that_withholds_its_histograms_stalls_the_job_without_a_smaller_sum(tmp_path):
     async with TreeWorld(tmp_path, 3) as world:
         world.blocked = {("m0", "m2"), ("m1", "m2")}
