@@ -15,6 +15,9 @@ from node.analytics.spec.plan import EPSILON_MAX
 from node.analytics.spec.survival import KaplanMeier
 from tests.bench.private_statistics import SHARES, run_study
 from tests.tools.private_reports import categorical, numeric, private_analysis, private_report
+from tests.tools.variants import in_release
+
+pytestmark = pytest.mark.tier("ci")
 
 COLUMNS = {
     "age": numeric(0, 120, cuts=[40, 60, 80]),
@@ -133,7 +136,7 @@ def test_curves_without_noise_are_those_of_the_times_on_the_grid(rows):
     assert shown["log_rank"]["p"] == pytest.approx(stats.logrank(*samples).pvalue, abs=1e-3)
 
 
-@pytest.mark.parametrize("visits", [1, 3], ids=["rows", "persons"])
+@pytest.mark.parametrize("visits", [1, in_release(3)], ids=["rows", "persons"])
 def test_intervals_cover_and_tests_keep_their_level(visits):
     random, covered, rejected = np.random.default_rng(2), [], []
     unit = "id" if visits > 1 else None
@@ -193,6 +196,7 @@ def test_a_range_that_is_too_wide_costs_little(bounds):
     assert shown["mean"] == pytest.approx(rows["fever"].mean(), abs=0.5 / np.sqrt(20_000))
 
 
+@pytest.mark.tier("release")
 def test_clipping_correlated_variables_leaves_little_bias():
     random, names, errors = np.random.default_rng(12), [f"flag{at}" for at in range(20)], []
     analysis = private_analysis(dict.fromkeys(names, categorical("0", "1")), Table1(variables=tuple(names)), share=0.15)
@@ -229,6 +233,7 @@ def test_values_outside_the_range_are_clipped_with_a_warning():
     assert any("values of age above 100" in each and "the end of its range" in each for each in report.warnings)
 
 
+@pytest.mark.tier("release")
 def test_a_warning_names_the_variable_whose_tail_was_clipped():
     random, named, false_alarms = np.random.default_rng(13), [], 0
     columns = {"creatinine": numeric(0, 15), "age": numeric(0, 120)}
@@ -249,6 +254,7 @@ def test_a_warning_names_the_variable_whose_tail_was_clipped():
     assert false_alarms <= 2
 
 
+@pytest.mark.tier("release")
 def test_welchs_test_keeps_its_level_when_noise_swamps_the_sds():
     random, tests, sds = np.random.default_rng(14), [], []
     columns = {"marker": numeric(0, 30), "arm": categorical("a", "b")}
@@ -312,13 +318,14 @@ def test_a_swamped_result_says_so(query, size):
     assert as_svg(report).count("<svg") == 1
 
 
+@pytest.mark.parametrize("runs", [3, in_release(15)])
 @pytest.mark.parametrize("scale", [1, 30, 1e4, 1e7])
 @pytest.mark.parametrize("query", QUERIES, ids=lambda query: query.kind)
-def test_any_totals_give_a_report(query, scale):
+def test_any_totals_give_a_report(query, scale, runs):
     random = np.random.default_rng(9)
     analysis, rows = private_analysis(COLUMNS, query), draw(random, 150)
 
-    for _ in range(15):
+    for _ in range(runs):
         report = private_report(analysis, rows, lambda size: scale * random.standard_normal(size))
 
         assert json.dumps(report.json, allow_nan=False)
@@ -354,6 +361,7 @@ def test_forecasts_are_close_to_the_reported_noise():
     assert 0.6 < survival.noise_sd / curves["at"][1]["noise_std_error"] < 1.6
 
 
+@pytest.mark.tier("release")
 def test_the_benchmark_compares_every_kind_of_query_with_the_pooled_result():
     outcomes = run_study(20_000, seed=0)
 

@@ -10,7 +10,7 @@ import openpyxl
 import polars as pl
 import pyreadstat
 import pytest
-from hypothesis import HealthCheck, example, given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from node.analytics.data.choices import NO_CHOICES, Choices
@@ -30,6 +30,8 @@ from node.base.errors import EXPLAINED
 from node.base.sandbox.extra_files import digest_of
 from node.tables import file_source
 from tests.tools.variants import in_release, sample
+
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.usefixtures("remembered_spectra")]
 
 SITES = ("east", "west")
 NAMES = ("id", "age", "weight", "days", "died", "grade", "smoker", "seen")
@@ -137,6 +139,15 @@ def sent(analysis, path, state):
     return (loaded.model_dump(exclude={"notes"}), reply, len(words), record), np.frombuffer(words, "<i4")
 
 
+NEIGHBOURS = {
+    "empty": ([ORDINARY], [("",) * 7], len(OTHERS)),
+    "extreme": ([("1e308", "-1e308", "1e-320", *ORDINARY[3:])], [("0", "1e308", "1e308", *ORDINARY[3:])], 1),
+    "ambiguous": ([ORDINARY] * 4, [("true", "1,5", "1.234", "2", "4.10", "✓", "13/01/2020")], 150),
+}
+"""Two versions of a unit's rows, and their position in the file."""
+
+
+@pytest.mark.parametrize("neighbours", NEIGHBOURS)
 @pytest.mark.parametrize(
     ("kind", "unit"),
     [
@@ -145,12 +156,19 @@ def sent(analysis, path, state):
         ("table1", None),
     ],
 )
+def test_one_unit_moves_each_sum_by_at_most_its_norm(tmp_path, kind, unit, neighbours):
+    assert_bounded_influence(tmp_path, kind, unit, *NEIGHBOURS[neighbours])
+
+
+@pytest.mark.parametrize("unit", ["id", in_release(None)])
+@pytest.mark.parametrize("kind", sample(QUERIES, "table1"))
 @settings(max_examples=4, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(first=unit_rows, second=unit_rows, at=st.integers(1, len(OTHERS)))
-@example(first=[ORDINARY], second=[("",) * 7], at=len(OTHERS))
-@example(first=[("1e308", "-1e308", "1e-320", *ORDINARY[3:])], second=[("0", "1e308", "1e308", *ORDINARY[3:])], at=1)
-@example(first=[ORDINARY] * 4, second=[("true", "1,5", "1.234", "2", "4.10", "✓", "13/01/2020")], at=150)
-def test_one_unit_moves_each_sum_by_at_most_its_norm(tmp_path, kind, unit, first, second, at):
+def test_a_generated_unit_moves_each_sum_by_at_most_its_norm(tmp_path, kind, unit, first, second, at):
+    assert_bounded_influence(tmp_path, kind, unit, first, second, at)
+
+
+def assert_bounded_influence(tmp_path, kind, unit, first, second, at):
     analysis = analysis_of(kind, unit)
     units = [[("999999", *row) for row in (rows if unit else rows[:1])] for rows in (first, second)]
     files = [written(tmp_path / f"{n}.csv", [*OTHERS[:at], *rows, *OTHERS[at:]]) for n, rows in enumerate(units)]
@@ -242,7 +260,7 @@ def test_the_worker_adds_fresh_noise_of_the_declared_size(tmp_path, kind):
             assert abs(math.sqrt(np.mean(noise**2)) - 1) < 8 / math.sqrt(2 * noise.size)
 
 
-@pytest.mark.parametrize("unit", [None, "id"])
+@pytest.mark.parametrize("unit", [in_release(None), "id"])
 @pytest.mark.parametrize("kind", QUERIES)
 def test_false_totals_cannot_raise_a_units_influence(tmp_path, kind, unit):
     analysis, rng = analysis_of(kind, unit), np.random.default_rng(1)

@@ -17,7 +17,9 @@ from node.analytics.spec.descriptive import Count
 from node.analytics.spec.formula.models import glm_query, with_options
 from node.analytics.sums.frame import Frame
 from tests.tools.private_reports import categorical, numeric, private_analysis, private_report
-from tests.tools.variants import in_release
+from tests.tools.variants import in_release, sample
+
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.usefixtures("remembered_spectra")]
 
 FLAG = categorical("0", "1")
 COLUMNS = {
@@ -83,9 +85,9 @@ DESIGNS = {
 
 
 @pytest.mark.parametrize(
-    ("outcome", "family"), [("cost", "gaussian"), ("disease", "binomial"), ("disease", "gaussian")]
+    ("outcome", "family"), [("cost", "gaussian"), ("disease", "binomial"), in_release("disease", "gaussian")]
 )
-@pytest.mark.parametrize("right", DESIGNS)
+@pytest.mark.parametrize("right", sample(DESIGNS, "age + income + rare + stage", "log(income) + I(age / 10) + site"))
 def test_a_huge_budget_gives_the_ordinary_fit(right, outcome, family):
     rng = np.random.default_rng(0)
     rows = registry(rng, 4000)
@@ -141,14 +143,14 @@ def test_values_are_clipped_to_their_range_and_undefined_rows_left_out():
     assert ("Left out", "any rows in which log(income) is undefined") in report.facts
 
 
-@pytest.mark.parametrize("unit", [None, "id"])
+@pytest.mark.parametrize("unit", [in_release(None), "id"])
 @pytest.mark.parametrize(
     ("formula", "family", "column", "value"),
     [
         ("disease ~ age + log(income)", "binomial", "income", -5),
         ("log(income) ~ age", "gaussian", "income", 0),
-        ("age ~ sex * sqrt(cost)", "gaussian", "cost", -1),
-        ("age ~ I(1 / income)", "gaussian", "income", 0),
+        in_release("age ~ sex * sqrt(cost)", "gaussian", "cost", -1),
+        in_release("age ~ I(1 / income)", "gaussian", "income", 0),
     ],
 )
 def test_undefined_rows_count_as_if_they_were_absent(formula, family, column, value, unit):
@@ -182,7 +184,7 @@ def test_a_value_that_its_range_makes_defined_is_used():
         ("cost", "gaussian", None),
         in_release("disease", "binomial", None),
         in_release("cost", "gaussian", "id"),
-        ("disease", "binomial", "id"),
+        in_release("disease", "binomial", "id"),
     ],
 )
 def test_intervals_cover_the_truth_and_the_forecast_is_close(outcome, family, unit):
@@ -205,6 +207,7 @@ def test_intervals_cover_the_truth_and_the_forecast_is_close(outcome, family, un
         assert 0.5 < row.noise_sd / row.sampling_se / np.nanmedian(ratios) < 2
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("outcome", "family"), [("cost", "gaussian"), ("disease", "binomial")])
 def test_noise_in_the_sandwich_leaves_no_interval_much_too_narrow(outcome, family):
     """A few large residuals set the score's norm, and so the noise in its variance."""
@@ -220,7 +223,7 @@ def test_noise_in_the_sandwich_leaves_no_interval_much_too_narrow(outcome, famil
     assert 0.87 < ratios.min() <= ratios.max() < 1.5
 
 
-@pytest.mark.parametrize(("outcome", "family"), [("cost", "gaussian"), ("disease", "binomial")])
+@pytest.mark.parametrize(("outcome", "family"), [("cost", "gaussian"), in_release("disease", "binomial")])
 def test_downweighted_rows_that_disagree_get_a_warning(outcome, family):
     rng = np.random.default_rng(13)
     rows = registry(rng, 15_000)
@@ -255,12 +258,12 @@ def test_outliers_that_can_hide_in_the_noise_get_a_warning_unless_the_range_excl
     assert narrow.warnings == ()
 
 
-@pytest.mark.parametrize("epsilon", [4, 1000])
+@pytest.mark.parametrize("epsilon", [4, in_release(1000)])
 @pytest.mark.parametrize(
     ("right", "stages", "unknown"),
     [
         ("sex + stage", (0, 1), ["stageIII"]),
-        ("sex + stage", (1, 2), ["(Intercept)", "stageII", "stageIII"]),
+        in_release("sex + stage", (1, 2), ["(Intercept)", "stageII", "stageIII"]),
         ("sex + age + months", (0,), ["age", "months"]),
     ],
 )
@@ -286,7 +289,7 @@ def test_a_hopeless_fit_says_so(size, share):
     assert "noise swamps" in report.warnings[0]
 
 
-@pytest.mark.parametrize("epsilon", [4, 1000])
+@pytest.mark.parametrize("epsilon", [4, in_release(1000)])
 @pytest.mark.parametrize("name", ["age", "sexM"])
 def test_separation_is_never_shown_without_a_warning(name, epsilon):
     rng = np.random.default_rng(7)
@@ -307,10 +310,11 @@ def test_an_outcome_without_events_gets_a_warning():
     assert any("too rare to tell from noise" in text for text in report.warnings)
 
 
+@pytest.mark.parametrize("runs", [10, in_release(40)])
 @pytest.mark.parametrize(
     ("formula", "family"), [("disease ~ age * sex + rare", "binomial"), ("cost ~ 0 + I(age / 10) + stage", "gaussian")]
 )
-def test_false_totals_end_in_a_report_after_the_same_rounds(formula, family):
+def test_false_totals_end_in_a_report_after_the_same_rounds(formula, family, runs):
     rng, analysis = np.random.default_rng(9), model(formula, family, anova=True)
     procedure = private_procedure_for(analysis)
     envelope = {
@@ -325,7 +329,7 @@ def test_false_totals_end_in_a_report_after_the_same_rounds(formula, family):
         size = total.norm * 2.0 ** rng.choice([-27, 0, 10, 36])
         return NoisyTotal(signs[rng.integers(4)] * size, procedure.noise_sd(total.norm, total.share))
 
-    for _ in range(40):
+    for _ in range(runs):
         steps, totals, shares = procedure.steps(), None, []
         with np.errstate(all="ignore"):
             for length in procedure.lengths:
@@ -429,6 +433,7 @@ def test_a_unit_weights_rows_instead_of_fitting_person_means():
     assert "selected rows counts 1/n" in dict(report.facts)["Weighting"]
 
 
+@pytest.mark.tier("release")
 def test_the_margin_on_the_residual_limit_ends_at_the_outcomes_range():
     rng = np.random.default_rng(21)
     rows = registry(rng, 4000) | {"cost": np.where(np.arange(4000) % 100, rng.normal(50, 15, 4000), 1200)}

@@ -7,7 +7,6 @@ import subprocess
 import sys
 from contextlib import closing
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 from typer.testing import CliRunner
@@ -37,10 +36,12 @@ from node.ledger.refounding.carry import RULES
 from node.ledger.refounding.record import Endorsement, Record, block_signing_bytes, verify_record
 from node.ledger.refounding.successor import derive_successor
 from node.ledger.snapshot import Chunk
+from tests.tools import ROOT
 from tests.tools.stopped_network import PASSPHRASE, StoppedNetwork
-from tests.tools.variants import in_release
+from tests.tools.variants import in_release, sample
 
-ROOT = Path(__file__).resolve().parents[4]
+pytestmark = pytest.mark.tier("ci")
+
 TRIO = ("ada", "bob", "cid")
 DAY_MS = 86_400_000
 
@@ -111,9 +112,14 @@ def keep_silent(net, org, silence):
 @pytest.fixture
 def net(tmp_path):
     network = StoppedNetwork(tmp_path / "net", TRIO)
+    # Opening a ledger takes longer than a block, so each gets all blocks at once.
+    network.storing = []
     for org in TRIO:
         network.call(org, sharing.NAME, "register", sharing.Register("rows", ZERO_DIGEST))
         set_budget(network, org, 1_000)
+    for org in TRIO:
+        network._store(org, network._history)
+        network.storing.append(org)
     return network
 
 
@@ -195,7 +201,7 @@ def test_a_private_query_that_never_started_is_not_refunded_and_binds_the_amendm
     ask(amendment, 100)
 
 
-@pytest.mark.parametrize("order", [("ada", "bob"), ("bob", "ada")])
+@pytest.mark.parametrize("order", [("ada", "bob"), in_release(("bob", "ada"))])
 def test_the_successor_follows_the_highest_block_of_any_founder(net, order):
     net.storing = ["bob", "cid"]
     set_budget(net, "cid", 5)
@@ -238,10 +244,10 @@ def test_a_block_that_is_only_in_the_vote_log_is_listed_and_a_later_one_needs_ac
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
-        ((), "takes 2 of the 3 members"),
+        in_release((), "takes 2 of the 3 members"),
         (("--accept-fork",), "takes 2 of the 3 members"),
         (("--with", "ada"), "takes 2 of the 3 members"),
-        (("--with", "eve"), "'eve' is not a member"),
+        in_release(("--with", "eve"), "'eve' is not a member"),
         (("--with", "bob", "--with", "cid"), "are a quorum"),
     ],
 )
@@ -332,6 +338,7 @@ def test_a_history_that_the_sole_founder_forged_is_refused(tmp_path, has_ledger)
     assert ("from another history" if has_ledger else "did not vote for the file's block") in message
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("has_ledger", [True, False])
 def test_a_founder_that_is_behind_a_change_of_members_signs(tmp_path, has_ledger):
     net = StoppedNetwork(tmp_path, ["ada"])
@@ -377,6 +384,7 @@ def test_a_retirement_keeps_the_daemon_out_until_it_is_cancelled(net):
     assert "but this member has block 9" in refusal(net.root, "ada")
 
 
+@pytest.mark.tier("release")
 def test_a_founder_that_cancelled_and_got_one_more_block_can_still_sign_what_another_signed(net):
     step(net.root, "ada", "--with", "bob")
     chain = step(net.root, "bob")["chain"]
@@ -391,6 +399,7 @@ def test_a_founder_that_cancelled_and_got_one_more_block_can_still_sign_what_ano
     assert [(each["state"], each["chain"]) for each in (result, step(net.root, "bob"))] == [("installed", chain)] * 2
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("words", [(), ("--with", "bob"), ("--accept-fork",)])
 def test_a_file_that_is_lost_after_installing_is_written_again(net, words):
     step(net.root, "ada", "--with", "bob")
@@ -447,6 +456,7 @@ def test_a_folder_that_knows_only_the_first_founder_does_not_follow_its_word(tmp
     assert f"compare its chain id, {alone.digest.hex()}" in refusal(tmp_path, "bob", file="alone")
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("has_ledger", [True, False])
 def test_following_names_the_old_ledger_only_if_there_is_one(net, has_ledger):
     refound(net.root, "ada", "bob")
@@ -489,7 +499,7 @@ def test_a_key_reset_asks_in_a_folder_that_has_a_vote_log(net):
     assert "Card 2 of ada" in run(net.root / "ada", *words[2:], "--yes")
 
 
-@pytest.mark.parametrize("cut", [0, 30, -1])
+@pytest.mark.parametrize("cut", sample([0, 30, -1], -1))
 def test_a_damaged_file_is_refused(net, cut):
     step(net.root, "ada", "--with", "bob")
     (net.root / "file").write_bytes((net.root / "file").read_bytes()[:cut])
@@ -497,6 +507,7 @@ def test_a_damaged_file_is_refused(net, cut):
     assert ("damaged" if cut else "not a refounding file") in refusal(net.root, "bob")
 
 
+@pytest.mark.tier("release")
 def test_a_lost_file_is_written_again(net):
     step(net.root, "ada", "--with", "bob")
     step(net.root, "bob")
@@ -562,6 +573,7 @@ def test_a_member_that_was_leaving_is_no_founder_and_its_name_cannot_be_replaced
     net.vote(membership.Replace(net.card("cid")), "not-a-member")
 
 
+@pytest.mark.tier("release")
 def test_a_network_is_refounded_twice_from_pruned_ledgers_and_with_expired_certificates(net):
     net.extend(after_ms=800 * DAY_MS)
     run(net.root / "ada", "chain", "prune", "--keep", 1)
@@ -583,6 +595,7 @@ def test_a_network_is_refounded_twice_from_pruned_ledgers_and_with_expired_certi
     assert step(net.root, "cid", "--accept-fork", file="bob/genesis.json")["chain"] == second["chain"]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_the_protocol_version_stays_and_can_be_upgraded(tmp_path, version):
     net = StoppedNetwork(tmp_path, TRIO, version)
@@ -596,8 +609,8 @@ def test_the_protocol_version_stays_and_can_be_upgraded(tmp_path, version):
     assert protocol.in_force(net.state) == protocol.LATEST
 
 
-@pytest.mark.tier("ci")
-@pytest.mark.parametrize("killed", [in_release(0), in_release(1), in_release(2), in_release(3), 4])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("killed", range(5))
 def test_a_step_that_is_killed_at_any_change_can_be_repeated(net, tmp_path, killed):
     steps = [("ada", "file", "--with", "bob"), ("bob", "file"), ("ada", "file"), ("bob", "file")]
     steps.append(("cid", "ada/genesis.json"))

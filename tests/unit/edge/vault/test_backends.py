@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from hashlib import sha256
 from pathlib import Path
 from threading import Thread, Timer
@@ -23,6 +23,7 @@ import fsspec
 import numpy as np
 import pytest
 from blake3 import blake3
+from botocore.loaders import JSONFileLoader
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from moto.core import DEFAULT_ACCOUNT_ID
 from moto.s3.models import s3_backends
@@ -37,11 +38,14 @@ from node.edge.vault import Busy, Vault, VaultError, backends, open_source, remo
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 from node.edge.vault.s3 import S3Store
+from tests.tools.variants import in_release
 
 pytestmark = pytest.mark.tier("ci")
 
 WORDS = {"label": "Rows", "purpose": "tests", "now_ms": 1_000}
 PLACE = "s3://bucket/lepton"
+read_service_file = cache(JSONFileLoader().load_file)
+"""Otherwise, every new session of botocore parses the descriptions of Amazon's services again."""
 
 
 class Wire:
@@ -113,6 +117,7 @@ class S3:
         self.denial = "Access Denied"
         self.writes = 0
         self.wire = Wire(self._server._port)
+        self._client: Any = None
 
     def close(self) -> None:
         """Its backend belongs to the process, not to the server: what it holds is deleted."""
@@ -124,6 +129,7 @@ class S3:
         for key in self.keys():
             self.client().delete_object(Bucket="bucket", Key=key)
         self.client().delete_bucket(Bucket="bucket")
+        self.client().close()
         self.wire.close()
         self._server.stop()
 
@@ -148,7 +154,9 @@ class S3:
         return self.may_read(key) and not is_hidden
 
     def client(self) -> Any:
-        return boto3.client("s3")
+        if self._client is None:
+            self._client = boto3.client("s3")
+        return self._client
 
     def keys(self) -> list[str]:
         return [entry["Key"] for entry in self.client().list_objects_v2(Bucket="bucket").get("Contents", [])]
@@ -185,6 +193,7 @@ def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[S3]:
     }.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(fsspec.config, "conf", {})
+    monkeypatch.setattr(JSONFileLoader, "load_file", staticmethod(read_service_file))
     monkeypatch.setattr(remote, "DELAY_S_FIRST", 0.01)
     S3FileSystem.clear_instance_cache()
     server.client().create_bucket(Bucket="bucket")
@@ -254,7 +263,7 @@ def test_data_at_s3_are_added_verified_extracted_and_removed(tmp_path: Path, s3:
     assert s3.keys() == []
 
 
-@pytest.mark.parametrize("size", [17, 100, SEALED_BYTES_MAX, SEALED_BYTES_MAX + 1])
+@pytest.mark.parametrize("size", [in_release(17), 100, in_release(SEALED_BYTES_MAX), SEALED_BYTES_MAX + 1])
 @pytest.mark.parametrize("is_local", [True, False])
 @pytest.mark.parametrize("named", [blake3, sha256], ids=["blake3", "sha256, before protocol version 4"])
 def test_a_received_chunk_is_stored_only_if_it_matches_its_digest(
@@ -357,6 +366,7 @@ def test_what_a_place_does_not_delete_now_is_deleted_later(tmp_path: Path, s3: S
     assert s3.keys() == []
 
 
+@pytest.mark.tier("release")
 def test_add_retries_until_a_refused_connection_is_accepted(tmp_path, s3):
     vault, source, port = make_vault(tmp_path), open_source(rows(tmp_path, 10)), free_port()
     relays = []
@@ -379,7 +389,7 @@ def restricted(tmp_path, s3):
     return vault, version, vault.storage(version.place)
 
 
-@pytest.mark.parametrize(("lost", "may_list"), [([0], False), ([0, 1], False), ([1], True)])
+@pytest.mark.parametrize(("lost", "may_list"), [([0], False), in_release([0, 1], False), in_release([1], True)])
 def test_chunks_that_are_missing_behind_a_403_are_reported_and_repaired(s3, restricted, lost, may_list):
     vault, version, storage = restricted
     s3.may_list = may_list
@@ -399,7 +409,7 @@ def test_chunks_that_are_missing_behind_a_403_are_reported_and_repaired(s3, rest
     assert sorted(s3.keys()) == sorted(map(key_of, version.digests))
 
 
-@pytest.mark.parametrize("may_write", [True, False])
+@pytest.mark.parametrize("may_write", [True, in_release(False)])
 def test_a_revoked_read_permission_is_not_reported_as_missing_chunks(s3, restricted, may_write):
     vault, version, storage = restricted
     assert storage.missing(version.digests, SEALED_BYTES_MAX) == []
@@ -413,7 +423,11 @@ def test_a_revoked_read_permission_is_not_reported_as_missing_chunks(s3, restric
 
 @pytest.mark.parametrize(
     ("may_list", "denial"),
-    [(True, "Access Denied"), (False, "not authorized to perform: s3:GetObject"), (False, "kms:Decrypt is denied")],
+    [
+        (True, "Access Denied"),
+        in_release(False, "not authorized to perform: s3:GetObject"),
+        in_release(False, "kms:Decrypt is denied"),
+    ],
 )
 def test_one_forbidden_object_is_a_permission_error_if_the_store_reveals_that(s3, restricted, may_list, denial):
     _, version, storage = restricted
@@ -424,6 +438,7 @@ def test_one_forbidden_object_is_a_permission_error_if_the_store_reveals_that(s3
     assert s3.writes == 0
 
 
+@pytest.mark.tier("release")
 def test_a_repair_fails_if_the_chunk_is_still_forbidden(s3, restricted):
     _, version, storage = restricted
     chunk = storage.get(version.digests[1], SEALED_BYTES_MAX)
@@ -434,6 +449,7 @@ def test_a_repair_fails_if_the_chunk_is_still_forbidden(s3, restricted):
         storage.put_if_valid(version.digests[1], chunk)
 
 
+@pytest.mark.tier("release")
 def test_an_emptied_object_is_damaged(s3, restricted):
     vault, version, _ = restricted
     s3.client().put_object(Bucket="bucket", Key=key_of(version.digests[1]), Body=b"")
@@ -457,7 +473,7 @@ def test_a_version_keeps_its_endpoint_and_an_older_record_uses_the_configured_on
             vault.verify(older)
 
 
-@pytest.mark.parametrize("is_pinned", [True, False])
+@pytest.mark.parametrize("is_pinned", [True, in_release(False)])
 def test_a_compatible_store_gets_no_checksum_trailer_over_https(s3, https_endpoint, is_pinned):
     if not is_pinned:
         fsspec.config.conf["s3"] = {"endpoint_url": https_endpoint}
@@ -470,6 +486,7 @@ def test_a_compatible_store_gets_no_checksum_trailer_over_https(s3, https_endpoi
     assert storage.get(digest, SEALED_BYTES_MAX) == chunk
 
 
+@pytest.mark.tier("release")
 def test_the_user_can_turn_checksums_back_on(s3, https_endpoint):
     fsspec.config.conf["s3"] = {"config_kwargs": {"request_checksum_calculation": "when_supported"}}
     chunk = os.urandom(100)
@@ -490,7 +507,7 @@ def test_amazons_own_endpoint_is_stored_too(s3):
     assert ChunkStorage(f"{PLACE}?endpoint=aws").pinned_url() == f"{PLACE}?endpoint=aws"
 
 
-@pytest.mark.parametrize("encode", [dict, json.dumps])
+@pytest.mark.parametrize("encode", [dict, in_release(json.dumps)])
 def test_the_users_client_configuration_is_merged_with_the_defaults(s3, encode):
     fsspec.config.conf["s3"] = {"config_kwargs": encode({"read_timeout": 77, "s3": {"addressing_style": "path"}})}
 

@@ -14,10 +14,13 @@ from node.engine.training.requests import ChainRequest
 from node.learning.spec.modelfile import open_forest, open_model
 from node.ledger.contracts.training import JobState, Stop
 from tests.tools.tree_jobs import TreeWorld, trained_locally, tree_recipe
+from tests.tools.variants import in_release, sample
 
 pytestmark = [pytest.mark.virtual_time, pytest.mark.tier("ci")]
 
 LONG = tree_recipe(n_estimators=40)
+SHORT = tree_recipe(n_estimators=12)
+"""For tests that need more than ten sums, but no checkpoint."""
 
 
 def chained(folder, count, recipe=LONG, delay_s=0.001):
@@ -50,7 +53,7 @@ async def assert_centralized(world):
     assert open_model(model)[1] == trained_locally(model, world.files)
 
 
-@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize("count", sample([1, 2, 3], 2))
 async def test_the_model_file_and_the_number_of_sums_are_those_of_ledger_rounds(tmp_path, count):
     recipe, results = tree_recipe(n_estimators=6, held_out=True, early_stopping_rounds=1, learning_rate=1.0), []
     for is_chained in (False, True):
@@ -64,6 +67,7 @@ async def test_the_model_file_and_the_number_of_sums_are_those_of_ledger_rounds(
     assert world.job.training_round == 1
 
 
+@pytest.mark.tier("release")
 async def test_a_sum_takes_two_one_way_delays_and_leaves_only_the_pin(tmp_path):
     async with chained(tmp_path, 3, delay_s=0.01) as world:
         loop, times = asyncio.get_running_loop(), []
@@ -78,6 +82,7 @@ async def test_a_sum_takes_two_one_way_delays_and_leaves_only_the_pin(tmp_path):
         assert world.members["m0"].log == []
 
 
+@pytest.mark.tier("release")
 async def test_slow_sums_have_a_checkpoint_every_few_seconds(tmp_path):
     async with chained(tmp_path, 2, tree_recipe(n_estimators=4), delay_s=0.5) as world:
         world.approve()
@@ -87,7 +92,7 @@ async def test_slow_sums_have_a_checkpoint_every_few_seconds(tmp_path):
         assert 2 <= world.job.training_round < world.job.sums
 
 
-@pytest.mark.parametrize("sums", [1, 20, 32, 33])
+@pytest.mark.parametrize("sums", sample([1, 20, 32, 33], 33))
 async def test_the_job_waits_for_a_member_that_restarts(tmp_path, sums):
     async with chained(tmp_path, 3) as world:
         await reaching(world, sums)
@@ -100,6 +105,7 @@ async def test_the_job_waits_for_a_member_that_restarts(tmp_path, sums):
         await assert_centralized(world)
 
 
+@pytest.mark.tier("release")
 async def test_a_member_that_restarts_before_its_report_repeats_no_sum(tmp_path):
     async with chained(tmp_path, 3) as world:
         killed = []
@@ -119,6 +125,7 @@ async def test_a_member_that_restarts_before_its_report_repeats_no_sum(tmp_path)
         assert contributions(world, killed[0]) == world.job.sums
 
 
+@pytest.mark.tier("release")
 async def test_one_relay_serves_more_streams_than_it_has_slots(tmp_path):
     async with chained(tmp_path, 6, tree_recipe(n_estimators=2)) as world:
         await reaching(world, 1)
@@ -131,7 +138,7 @@ async def test_one_relay_serves_more_streams_than_it_has_slots(tmp_path):
 
 
 async def test_a_member_cannot_disturb_or_read_a_stream_by_claiming_to_relay(tmp_path):
-    async with chained(tmp_path, 3) as world:
+    async with chained(tmp_path, 3, SHORT) as world:
         await reaching(world, 10)
         forged = ChainRequest(world.id, 1, bytes(16), bytes(16), 1000, 100)
         chunks = [chunk async for chunk in world.members["m0"].server._served[forged.TAG].answer("m1", forged)]
@@ -144,7 +151,7 @@ async def test_corrupt_messages_are_reported_and_repeated(tmp_path):
     def corrupt(sender, receiver, chunk):
         return chunk[:-1] + bytes([chunk[-1] ^ 1]) if sender == "m2" and len(chunk) > 100 else chunk
 
-    async with chained(tmp_path, 3) as world:
+    async with chained(tmp_path, 3, SHORT) as world:
         await reaching(world, 10)
         intact, world.tamper = world.tamper, corrupt
         await asyncio.sleep(20)
@@ -156,8 +163,9 @@ async def test_corrupt_messages_are_reported_and_repeated(tmp_path):
         await assert_centralized(world)
 
 
+@pytest.mark.tier("release")
 async def test_a_node_key_may_change_between_two_sums(tmp_path):
-    async with chained(tmp_path, 3) as world:
+    async with chained(tmp_path, 3, SHORT) as world:
         await reaching(world, 10)
         world.members["m1"].node_key = Ed25519Signer(b"n" * 32)
 
@@ -178,6 +186,7 @@ async def test_a_member_that_lost_its_log_or_state_leaves_without_sending(tmp_pa
         assert world.sent["m1"] == sent
 
 
+@pytest.mark.tier("release")
 async def test_the_job_waits_for_a_member_that_cannot_store_the_model(tmp_path):
     async with chained(tmp_path, 2, tree_recipe(n_estimators=4)) as world:
         await reaching(world, 3)
@@ -220,6 +229,7 @@ async def test_invalid_values_end_the_job(tmp_path, tamper, reasons):
         assert await failure(world) in reasons
 
 
+@pytest.mark.tier("release")
 async def test_a_worker_that_dies_is_replaced(tmp_path):
     async with chained(tmp_path, 2, tree_recipe(n_estimators=4)) as world:
         learner = world.members["m1"].learner
@@ -254,7 +264,7 @@ async def test_a_member_leaves_and_serves_nothing_after_its_egress_policy_is_tig
         assert world.sent["m1"] == sent
 
 
-@pytest.mark.parametrize(("sums", "most"), [(15, 17), (1, 10)])
+@pytest.mark.parametrize(("sums", "most"), [(15, 17), in_release(1, 10)])
 async def test_a_stopped_job_ends_with_the_trees_so_far(tmp_path, sums, most):
     async with chained(tmp_path, 3) as world:
         await reaching(world, sums)

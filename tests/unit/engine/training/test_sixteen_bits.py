@@ -27,7 +27,7 @@ from tests.tools.server_optimizers import server_steps
 from tests.tools.training import FakeLearner, TrainingWorld
 from tests.tools.variants import in_release
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.virtual_time, pytest.mark.tier("ci")]
 
 SIZES = {"a.weight": 3_000, "b.weight": 2_000}
 SECURE = Aggregation(secure=True, bits=16, max_update_billionths=4 * 10**9)
@@ -134,7 +134,7 @@ async def forge_scales(world, levels_after):
         world.members[org].start()
 
 
-@pytest.mark.parametrize("aggregation", [SECURE, PLAIN], ids=["secure", "plain"])
+@pytest.mark.parametrize("aggregation", [SECURE, in_release(PLAIN)], ids=["secure", "plain"])
 async def test_a_round_is_fedavg_in_at_most_3_6_bytes_per_value(tmp_path, aggregation):
     length = 1_000_000
     async with running(tmp_path, [1.0], aggregation, {"weight": length}) as world:
@@ -174,9 +174,8 @@ JUMP = [5e-5] * 10 + [0.05] * 3
 """The scale is at its floor when the updates grow a thousandfold."""
 
 
-@pytest.mark.parametrize(
-    "growth", [in_release([10, 100, 1000, 1000]), [31, 1000, 1000]], ids=["in three rounds", "in two"]
-)
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("growth", [[10, 100, 1000, 1000], [31, 1000, 1000]], ids=["in three rounds", "in two"])
 async def test_a_thousandfold_warm_up_loses_nothing(tmp_path, growth):
     async with running(tmp_path, 1e-3 * np.array([1] * 10 + growth)) as world:
         model = parameters(await world.finished())
@@ -185,6 +184,7 @@ async def test_a_thousandfold_warm_up_loses_nothing(tmp_path, growth):
     assert np.abs(model - sum(means(world))).max() < 2e-3
 
 
+@pytest.mark.tier("release")
 async def test_cosine_annealing_with_warm_restarts_loses_nothing(tmp_path):
     factors = np.tile(0.05 * (1 + np.cos(np.pi * np.arange(20) / 20)), 2)[:23]
     async with running(tmp_path, factors) as world:
@@ -208,6 +208,7 @@ async def test_a_thousandfold_jump_discards_one_round_with_a_warning(tmp_path):
     assert sum("4,864 of 5,000 parameters was discarded" in line for line in world.members["m0"].log) == 1
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("phase", [Phase.REDUCING, Phase.CLOSING])
 async def test_a_member_with_a_norm_limit_restarts_with_an_update_that_has_wrapped(tmp_path, phase):
     async with running(tmp_path, JUMP, norm_max=1.0, minimum=4) as world:
@@ -220,6 +221,7 @@ async def test_a_member_with_a_norm_limit_restarts_with_an_update_that_has_wrapp
         assert has_wrapped(world, "m1")
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("max_update_billionths", "is_drowned"), [(4 * 10**9, True), (100_000, False)])
 async def test_small_updates_get_a_warning_whose_advice_works(tmp_path, max_update_billionths, is_drowned):
     term = term_of("adam", {"server_learning_rate": 0.01, "beta_1": 0.9, "beta_2": 0.99, "tau": 1e-3})
@@ -257,6 +259,7 @@ async def test_buffers_and_batch_norm_statistics_are_as_precise_as_in_a_32_bit_j
     assert 1e-5 < differences.max() < 1e-3
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", ["momentum", "adam"])
 async def test_the_scale_follows_the_mean_and_not_the_server_optimizers_step(tmp_path, name):
     settings = {"server_learning_rate": 0.5, "beta_1": 0.9, "beta_2": 0.99, "tau": 0.1}
