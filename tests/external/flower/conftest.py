@@ -1,4 +1,4 @@
-"""These tests need Flower, so only scripts/test --suite integrations runs them."""
+"""These tests need Flower, so only scripts/test --with integrations runs them."""
 
 import numpy as np
 import pytest

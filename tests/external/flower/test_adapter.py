@@ -26,7 +26,7 @@ from tests.tools.variants import in_release
 from tests.unit.learning.worker.test_seeds import first_rounds
 
 # Flower uses deprecated functions of its dependencies.
-pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+pytestmark = [pytest.mark.tier("release"), pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 
 APPS = Path(__file__).parent / "apps"
 SERVER = """
@@ -69,6 +69,7 @@ def check(file, data, rounds=2):
     return try_job(check_proposal(file).terms.recipe, data, rounds)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("main", "reason"),
     [
@@ -82,9 +83,9 @@ def check(file, data, rounds=2):
             "from node.learning.flower import server\nserver.PARAMETERS_MAX = 8\nFedAvg().start(grid, arrays)",
             "9 values to average, but the limit is 8",
         ),
-        ("grid.get_node_ids()", "uses grid.get_node_ids"),
+        in_release("grid.get_node_ids()", "uses grid.get_node_ids"),
         in_release("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),
-        ("FedAvg().start(grid, arrays)\nFedMedian().start(grid, arrays)", "more than once"),
+        in_release("FedAvg().start(grid, arrays)\nFedMedian().start(grid, arrays)", "more than once"),
         in_release("raise KeyError('missing-setting')", r"KeyError: 'missing-setting' \(demo/server.py, line \d+\)$"),
     ],
 )
@@ -113,6 +114,7 @@ def test_trimming_must_match_the_number_of_participants(draft, data, monkeypatch
         check(file, data)
 
 
+@pytest.mark.tier("ci")
 def test_the_apps_own_split_and_metrics_are_reported(draft, data):
     trial = check(draft(app="pytorch"), data)
 
@@ -129,7 +131,6 @@ def test_an_app_need_not_evaluate(draft, data):
     assert (trial.rows, trial.held_out.rows, trial.held_out.metrics) == (400, 0, {})
 
 
-@pytest.mark.tier("release")
 def test_the_job_can_turn_evaluation_off(draft, data):
     file = draft(app="numpy-client")
     file.write_text(file.read_text().replace("held_out = true", "held_out = false"))
@@ -150,7 +151,6 @@ def test_a_client_supplies_missing_initial_parameters(draft, data):
     assert settings["train_config"] == [{"lr": 0.5}, {"lr": 0.25}, {"lr": 0.5 / 3}]
 
 
-@pytest.mark.tier("release")
 def test_a_download_gets_advice(draft, data):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -161,6 +161,7 @@ def test_a_download_gets_advice(draft, data):
             check(file, data)
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("path", "reason"),
     [
@@ -178,7 +179,6 @@ def test_a_clients_exception_is_described_in_flowers_terms(draft, data, path, re
     assert traceback.extract_tb(raised.value.__cause__.__traceback__)[0].filename.endswith("demo/client.py")
 
 
-@pytest.mark.tier("release")
 def test_a_clients_secure_aggregation_mod_is_named(draft, data):
     mods = "ClientApp(mods=[__import__('flwr.client.mod').client.mod.secaggplus_mod])"
 
@@ -186,6 +186,7 @@ def test_a_clients_secure_aggregation_mod_is_named(draft, data):
         check(draft(edits=[("client.py", "ClientApp()", mods)]), data)
 
 
+@pytest.mark.tier("ci")
 def test_a_wrong_component_name_points_to_pyproject(tmp_path):
     (tmp_path / "misnamed.py").write_text("app = None")
 
@@ -193,7 +194,6 @@ def test_a_wrong_component_name_points_to_pyproject(tmp_path):
         pass
 
 
-@pytest.mark.tier("release")
 def test_a_client_without_parameters_is_told_what_to_add(draft, data):
     with pytest.raises(FlowerError, match="or the client get_parameters"):
         draft(app="numpy-client", edits=[("server.py", "initial_parameters=", "# ")], data=data)
@@ -226,7 +226,6 @@ def test_only_a_new_draft_is_a_deployment_to_an_app_from_flower_hub(draft, data)
         check(file, data)
 
 
-@pytest.mark.tier("release")
 def test_an_app_that_ignores_its_data_gets_a_warning(draft, data, tmp_path):
     file = draft(edits=[("client.py", 'context.node_config["data-path"]', repr(str(data)))])
 
@@ -234,7 +233,6 @@ def test_an_app_that_ignores_its_data_gets_a_warning(draft, data, tmp_path):
     assert not [note for note in check(file, data).notes if "without opening" in note]
 
 
-@pytest.mark.tier("release")
 def test_a_count_of_batches_is_explained(draft, data):
     file = draft(edits=[("client.py", '"num-examples": ', '"num-examples": 3, "rows": ')])
 
@@ -242,7 +240,6 @@ def test_a_count_of_batches_is_explained(draft, data):
         check(file, data)
 
 
-@pytest.mark.tier("release")
 def test_a_legacy_message_has_the_round_as_its_group(draft, data, capsys):
     mod = "lambda message, context, call: print('group', message.metadata.group_id) or call(message, context)"
 
@@ -251,6 +248,7 @@ def test_a_legacy_message_has_the_round_as_its_group(draft, data, capsys):
     assert {line for line in capsys.readouterr().out.splitlines() if "group" in line} == {"group 1", "group 2"}
 
 
+@pytest.mark.tier("ci")
 def test_the_noise_of_a_mod_and_of_the_evaluation_cannot_be_replayed(draft, data):
     mod = "__import__('flwr.clientapp.mod').clientapp.mod.LocalDpMod(1.0, 1.0, 1.0, 1e-5)"
     edits = [("client.py", "@app.train()", f"@app.train(mods=[{mod}])")]
@@ -263,6 +261,7 @@ def test_the_noise_of_a_mod_and_of_the_evaluation_cannot_be_replayed(draft, data
     assert one_metrics["noise"] != other_metrics["noise"]
 
 
+@pytest.mark.tier("ci")
 def test_a_private_job_is_rejected(draft, data):
     file = draft()
     file.write_text(file.read_text() + "\n[privacy]\nepsilon = 4\n")
@@ -271,6 +270,7 @@ def test_a_private_job_is_rejected(draft, data):
         check(file, data)
 
 
+@pytest.mark.tier("ci")
 def test_batchnorm_in_a_list_is_treated_like_a_programs_own():
     own, apps, inputs = nn.BatchNorm1d(3), nn.BatchNorm1d(3), torch.arange(12.0).reshape(4, 3)
     with measured_progress(own) as progress:
@@ -290,6 +290,7 @@ def test_batchnorm_in_a_list_is_treated_like_a_programs_own():
     assert [value.dtype for value in model.arrays().values()] == [np.float32] * 4 + [np.int64]
 
 
+@pytest.mark.tier("ci")
 def test_a_changed_integer_array_is_rejected():
     model = ArrayModule({"weight": np.zeros(2), "counts": np.zeros(2, np.int64)})
 
@@ -297,7 +298,6 @@ def test_a_changed_integer_array_is_rejected():
         model.assign({"weight": np.ones(2), "counts": np.ones(2, np.int64)})
 
 
-@pytest.mark.tier("release")
 def test_a_large_model_is_drafted_with_16_bits_and_the_default_max_update(draft):
     file = draft("FedAvg().start(grid, ArrayRecord([np.zeros(2_500_001, np.float32)]))", chooses_bits=True)
 

@@ -7,7 +7,9 @@ import textwrap
 
 import pytest
 
-pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+from tests.tools.variants import in_release
+
+pytestmark = [pytest.mark.tier("release"), pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 
 HEADER = """
 import json, os, time
@@ -80,15 +82,16 @@ def describe(tmp_path, monkeypatch):
     return run
 
 
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize("start", ["start({0}({1}))", "start_legacy(legacy.{0}, {1})"])
 @pytest.mark.parametrize(
     ("name", "arguments"),
     [
         ("FedAvg", ""),
-        ("FedProx", "proximal_mu=0.1"),
-        ("FedAvgM", "server_momentum=0.9"),
+        in_release("FedProx", "proximal_mu=0.1"),
+        in_release("FedAvgM", "server_momentum=0.9"),
         ("FedMedian", ""),
-        ("FedTrimmedAvg", "beta=0.3"),
+        in_release("FedTrimmedAvg", "beta=0.3"),
     ],
 )
 def test_flowers_own_strategies_agree_with_the_rules(describe, start, name, arguments):
@@ -98,14 +101,19 @@ def test_flowers_own_strategies_agree_with_the_rules(describe, start, name, argu
     assert isinstance(result["settings"]["train_config"], dict)
 
 
-@pytest.mark.parametrize("start", ["start(subclass({0})({1}), 20)", "start_legacy(subclass(legacy.{0}), {1})"])
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize(
+    "start", ["start(subclass({0})({1}), 20)", in_release("start_legacy(subclass(legacy.{0}), {1})")]
+)
 @pytest.mark.parametrize(
     ("name", "arguments", "expected"),
     [
         ("FedAdam", "beta_1=0.8", {"server_optimizer": "adam", "beta_1": 0.8, "bias_correction": True}),
-        ("FedYogi", "eta=0.3", {"server_optimizer": "yogi", "server_learning_rate": 0.3, "tau": 0.001}),
-        ("FedAdagrad", "", {"server_optimizer": "adagrad", "server_learning_rate": 0.1}),
-        ("FedAvgM", "server_learning_rate=2, server_momentum=0.5", {"server_optimizer": "sgd", "momentum": 0.5}),
+        in_release("FedYogi", "eta=0.3", {"server_optimizer": "yogi", "server_learning_rate": 0.3, "tau": 0.001}),
+        in_release("FedAdagrad", "", {"server_optimizer": "adagrad", "server_learning_rate": 0.1}),
+        in_release(
+            "FedAvgM", "server_learning_rate=2, server_momentum=0.5", {"server_optimizer": "sgd", "momentum": 0.5}
+        ),
     ],
 )
 def test_flowers_server_optimizers_agree_with_ours_in_every_round(describe, start, name, arguments, expected):
@@ -168,6 +176,7 @@ def test_a_late_change_to_the_last_of_many_arrays_is_found(describe):
     assert "differs after round 6" in result["error"]
 
 
+@pytest.mark.tier("ci")
 def test_a_later_probes_failure_does_not_hide_a_difference(describe):
     body = "if len(replies) > 4: os._exit(9)\nreplies = replies[1:]"
 
@@ -186,6 +195,7 @@ def test_a_filter_on_the_clients_flags_is_reported(describe):
     assert "Own acts on flags in a reply's ConfigRecord. Lepton aggregates every reply." in result["differences"]
 
 
+@pytest.mark.tier("ci")
 def test_a_schedule_is_recorded_for_each_round(describe):
     result = describe(filled(CONFIGURING, "if number % 2 == 0: config['lr'] /= 2"))
 
@@ -221,6 +231,7 @@ def test_messages_that_cannot_be_recorded_are_rejected(describe, body, reason):
     assert reason in describe(filled(CONFIGURING, body))["error"]
 
 
+@pytest.mark.tier("ci")
 def test_a_config_function_that_reads_aggregated_metrics_is_rejected(describe):
     result = describe("""
         seen = {"accuracy": 0}
@@ -253,6 +264,7 @@ def test_an_own_start_is_judged_without_calling_evaluate_fn(describe):
     assert result["settings"]["evaluate_config"] is None
 
 
+@pytest.mark.tier("ci")
 def test_made_up_results_do_not_reach_the_proposers_files(describe, tmp_path):
     for name in ("best.pt", "old.pt", "log.json"):
         (tmp_path / name).write_text("[]")
@@ -283,6 +295,7 @@ def test_made_up_results_do_not_reach_the_proposers_files(describe, tmp_path):
     assert not list(tmp_path.glob("round-*"))
 
 
+@pytest.mark.tier("ci")
 def test_secagg_is_named_with_its_replacement(describe):
     error = describe("start_legacy(legacy.FedAvg, workflow.SecAggPlusWorkflow(3, 2))")["error"]
 

@@ -1,4 +1,4 @@
-"""A job in the test's own process. Only scripts/test --suite integrations runs these tests."""
+"""A job in the test's own process. Only scripts/test --with integrations runs these tests."""
 
 import os
 

@@ -12,7 +12,7 @@ from torch.utils.data import DataLoader, IterableDataset, SubsetRandomSampler, T
 import lepton
 from node.learning.script.environment import ScriptError
 from tests.external.frameworks.worker import ORDERS, assert_same, trainable
-from tests.tools.variants import sample
+from tests.tools.variants import in_release, sample
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 
@@ -78,13 +78,13 @@ def fit(module, *callbacks, package=pl, loaders=None, ckpt_path=None, **options)
     return module
 
 
-@pytest.mark.parametrize("order", sample(ORDERS, "restarted", "repeated", "already over"))
+@pytest.mark.parametrize("order", sample(ORDERS, "restarted", "repeated"))
 @pytest.mark.parametrize(
     ("name", "schedule", "options"),
     [
         ("lightning.pytorch", one_cycle, {}),
         ("pytorch_lightning", chained, {"min_epochs": 4, "num_sanity_val_steps": 0, "check_val_every_n_epoch": 3}),
-        ("lightning.pytorch", one_cycle, {"max_epochs": None, "max_steps": 11, "precision": "bf16-mixed"}),
+        in_release("lightning.pytorch", one_cycle, {"max_epochs": None, "max_steps": 11, "precision": "bf16-mixed"}),
     ],
 )
 def test_each_round_is_the_original_epoch(name, schedule, options, order, start_job):
@@ -132,6 +132,7 @@ def test_the_schedule_spans_the_jobs_rounds(start_job):
     worker.assert_reproduces_states()
 
 
+@pytest.mark.tier("release")
 def test_seeking_follows_an_accumulation_schedule(start_job):
     def run(*callbacks):
         accumulation = pl.callbacks.GradientAccumulationScheduler({0: 4, 1: 1, 2: 2})
@@ -144,7 +145,7 @@ def test_seeking_follows_an_accumulation_schedule(start_job):
     worker.assert_reproduces_states()
 
 
-@pytest.mark.parametrize(("step", "numbers"), [(4, [2, 3, 4]), (6, [4]), (12, [1, 2])])
+@pytest.mark.parametrize(("step", "numbers"), [(4, [2, 3, 4]), in_release(6, [4]), in_release(12, [1, 2])])
 def test_a_checkpoint_does_not_move_the_job(step, numbers, start_job, tmp_path):
     saver = pl.callbacks.ModelCheckpoint(tmp_path, "{step}", every_n_train_steps=2, save_top_k=-1)
     worker = start_job(fit(new_module(), saver, enable_checkpointing=True).states, numbers)
@@ -154,6 +155,7 @@ def test_a_checkpoint_does_not_move_the_job(step, numbers, start_job, tmp_path):
     worker.assert_reproduces_states()
 
 
+@pytest.mark.tier("release")
 def test_a_learning_rate_finder_uses_no_rounds(start_job):
     def run(*callbacks):
         module = new_module(configure_optimizers=lambda self: torch.optim.SGD(self.parameters(), self.lr), lr=0.01)
@@ -170,6 +172,7 @@ def test_a_learning_rate_finder_uses_no_rounds(start_job):
     worker.assert_reproduces_states()
 
 
+@pytest.mark.tier("release")
 def test_manual_optimization_reports_that_its_schedulers_are_not_moved(start_job, capsys):
     def training_step(self, batch):
         self.optimizers().zero_grad()
@@ -235,7 +238,7 @@ def test_unsupported_trainers_are_rejected(callbacks, options, message, start_jo
         fit(new_module(schedule=chained), *callbacks, lepton.LightningCallback(), **options)
 
 
-@pytest.mark.parametrize("version", ["1.9.5", "3.0.0"])
+@pytest.mark.parametrize("version", ["1.9.5", in_release("3.0.0")])
 @pytest.mark.parametrize(
     ("name", "distribution"), [("lightning.pytorch", "lightning"), ("pytorch_lightning", "pytorch-lightning")]
 )
@@ -281,7 +284,7 @@ def test_training_ends_with_the_global_model_whatever_a_callback_puts_in(callbac
     assert "the global model" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("stage", ["test", "validate"])
+@pytest.mark.parametrize("stage", ["test", in_release("validate")])
 def test_scoring_a_local_checkpoint_warns(stage, start_job, tmp_path, capsys):
     start_job(fit(new_module()).states[:1] * 5, [1, 2, 3, 4])
     module = new_module(test_step=lambda self, batch: None)
@@ -294,7 +297,7 @@ def test_scoring_a_local_checkpoint_warns(stage, start_job, tmp_path, capsys):
         assert (f"`trainer.{stage}` uses this member's own model" in capsys.readouterr().err) == (path == "best")
 
 
-@pytest.mark.parametrize("order", ["uninterrupted", "restarted", "ended early"])
+@pytest.mark.parametrize("order", sample(["uninterrupted", "restarted", "ended early"], "restarted"))
 @pytest.mark.parametrize(("name", "data"), [("lightning.pytorch", TRAIN), ("pytorch_lightning", Stream())])
 def test_rounds_of_fixed_steps_continue_through_the_data(name, data, order, start_job):
     class Cycle:

@@ -9,7 +9,7 @@ from torch.utils.data import IterableDataset
 import lepton
 from node.learning.script.environment import ScriptError
 from tests.external.frameworks.worker import ORDERS, assert_same, trainable
-from tests.tools.variants import sample
+from tests.tools.variants import in_release, sample
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 
@@ -87,13 +87,13 @@ def round_losses(trainer, round_steps):
     return [(loss.sum() / weight.sum()).item() for loss, weight in rounds]
 
 
-@pytest.mark.parametrize("order", sample(ORDERS, "restarted", "repeated", "already over"))
+@pytest.mark.parametrize("order", sample(ORDERS, "restarted", "repeated"))
 @pytest.mark.parametrize(
     ("options", "steps"),
     [
         ({}, None),
-        ({"num_train_epochs": 3.5, "bf16": True}, None),
-        ({"max_steps": 23, "lr_scheduler_type": "cosine"}, 6),
+        in_release({"num_train_epochs": 3.5, "bf16": True}, None),
+        in_release({"max_steps": 23, "lr_scheduler_type": "cosine"}, 6),
     ],
 )
 def test_each_round_is_the_originals(options, steps, order, start_job):
@@ -115,7 +115,7 @@ def test_each_round_is_the_originals(options, steps, order, start_job):
     assert [worker.facts[key] for key in ("examples", "validation_examples", "default")] == [20, 12, 4]
 
 
-@pytest.mark.parametrize("steps", [None, 2])
+@pytest.mark.parametrize("steps", [in_release(None), 2])
 def test_evaluation_scores_the_global_model_without_side_effects(steps, start_job):
     def new():
         plateau = {"lr_scheduler_type": "reduce_lr_on_plateau", "lr_scheduler_kwargs": {"patience": 1, "mode": "max"}}
@@ -136,6 +136,7 @@ def test_evaluation_scores_the_global_model_without_side_effects(steps, start_jo
     assert worker.metrics == [{"loss": loss} for loss in losses[: -1 : steps or EPOCH_STEPS]]
 
 
+@pytest.mark.tier("release")
 def test_the_schedule_spans_the_jobs_rounds(start_job):
     worker = start_job(train(new_trainer(num_train_epochs=6)).recorder.every(EPOCH_STEPS), [1, 2, 3, 4, 5, 6])
 
@@ -144,7 +145,7 @@ def test_the_schedule_spans_the_jobs_rounds(start_job):
     worker.assert_reproduces_states()
 
 
-@pytest.mark.parametrize(("step", "numbers"), [(4, [2, 3, 4]), (6, [4]), (12, [1, 2])])
+@pytest.mark.parametrize(("step", "numbers"), [(4, [2, 3, 4]), in_release(6, [4]), in_release(12, [1, 2])])
 def test_a_checkpoint_does_not_move_the_job(step, numbers, start_job):
     original = train(new_trainer(save_strategy="steps", save_steps=2))
     worker = start_job(original.recorder.every(EPOCH_STEPS), numbers)
@@ -169,6 +170,7 @@ class Stream(IterableDataset):
         return iter(TRAIN[:16])
 
 
+@pytest.mark.tier("release")
 def test_a_stream_trains_with_steps_and_a_count(start_job):
     options = {"train": Stream(), "validation": None, "max_steps": 8}
     worker = start_job(train(new_trainer(**options)).recorder.every(2), ORDERS["repeated"])
@@ -185,7 +187,7 @@ def test_outside_a_job_the_callback_does_nothing(monkeypatch, tmp_path):
     assert_same(train(federated(new_trainer())).recorder.states, train(new_trainer()).recorder.states)
 
 
-@pytest.mark.parametrize("steps", [None, 2])
+@pytest.mark.parametrize("steps", [None, in_release(2)])
 def test_early_stopping_is_an_error_and_submits_no_partial_round(steps, start_job):
     worker = start_job(train(new_trainer()).recorder.every(steps or EPOCH_STEPS), [1, 2, 3, 4])
     trainer = new_trainer(eval_strategy="steps", eval_steps=1, metric_for_best_model="loss")

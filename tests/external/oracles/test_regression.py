@@ -13,6 +13,7 @@ import pytest
 import statsmodels.api as sm
 import statsmodels.formula.api as smf
 
+from tests.tools.variants import in_release
 from tests.unit.analytics.queries.regression.tables import Study, patients
 
 pytestmark = pytest.mark.filterwarnings("ignore:::(statsmodels|lifelines|patsy|formulaic|pandas)")
@@ -63,13 +64,15 @@ def assert_close(fit, names, estimates, errors):
     ("name", "family", "formula"),
     [
         ("heart", "binomial", "disease ~ age * sex + log(cholesterol_mg_dl)"),
-        ("heart", "binomial", "disease ~ age + sex + chest_pain + resting_ecg + exercise_angina + st_depression"),
+        in_release(
+            "heart", "binomial", "disease ~ age + sex + chest_pain + resting_ecg + exercise_angina + st_depression"
+        ),
         ("heart", "poisson", "disease ~ age + sex + chest_pain"),
         ("heart", "gaussian", "max_heart_rate ~ age + I(age^2) + chest_pain * sex"),
-        ("heart", "gaussian", "max_heart_rate ~ age * site"),
-        ("credit", "binomial", "default ~ int_rate * term + annual_inc + emp_length + revol_util + site"),
-        ("credit", "poisson", "num_il_tl ~ total_il_high_credit_limit + open_il_6m + verification_status"),
-        ("credit", "gaussian", "log(funded_amnt) ~ sqrt(annual_inc) + sub_grade + term"),
+        in_release("heart", "gaussian", "max_heart_rate ~ age * site"),
+        in_release("credit", "binomial", "default ~ int_rate * term + annual_inc + emp_length + revol_util + site"),
+        in_release("credit", "poisson", "num_il_tl ~ total_il_high_credit_limit + open_il_6m + verification_status"),
+        in_release("credit", "gaussian", "log(funded_amnt) ~ sqrt(annual_inc) + sub_grade + term"),
         ("tcga", "binomial", "E ~ age_at_index + race_white + treatment_or_therapy_yes"),
         ("generated", "poisson", "visits ~ age + arm * smoker + site + offset(log(years))"),
         ("generated", "binomial", "ill ~ age * dose + arm * sex + treated"),

@@ -13,7 +13,7 @@ from node.learning.trees.outputs import forest_outputs
 from node.learning.trees.prediction import predictions
 from tests.tools.growth import TASKS, WAVY_CONSTRAINTS, mixed_problem, problem_of, wavy_problem
 from tests.tools.merchants import merchant_recipe, train_on, write_merchants
-from tests.tools.variants import sample
+from tests.tools.variants import in_release, sample
 
 SETTINGS = {"pipeline": False, "colsample_bytree": 1.0, "n_estimators": 15, "max_depth": 4, "max_bin": 64}
 
@@ -64,12 +64,12 @@ def assert_same_margins(problem, tolerance=2e-5):
         {},
         {"weighted": True},
         {"categorical": True},
-        {"reg_lambda": 0.0},
-        {"reg_lambda": 50.0},
-        {"reg_alpha": 8.0},
-        {"gamma": 9.0},
-        {"min_child_weight": 90.0},
-        {"learning_rate": 0.7, "max_depth": 6, "n_estimators": 5},
+        in_release({"reg_lambda": 0.0}),
+        in_release({"reg_lambda": 50.0}),
+        in_release({"reg_alpha": 8.0}),
+        in_release({"gamma": 9.0}),
+        in_release({"min_child_weight": 90.0}),
+        in_release({"learning_rate": 0.7, "max_depth": 6, "n_estimators": 5}),
     ],
     ids=str,
 )
@@ -85,7 +85,7 @@ def test_class_weights_match_xgboost(task, change):
 
 
 @pytest.mark.parametrize("task", sample(TASKS, "binary"))
-@pytest.mark.parametrize(("scale", "outliers"), [(1e-4, 1), (80, 1), (1e12, 1), (1, 1e4)])
+@pytest.mark.parametrize(("scale", "outliers"), [in_release(1e-4, 1), (80, 1), in_release(1e12, 1), in_release(1, 1e4)])
 def test_raw_weights_match_xgboost(task, scale, outliers):
     settings = {"min_child_weight": 5 * scale, "reg_lambda": min(scale, 1.0)} if scale < 1 else {}
     if scale > 1e9:
@@ -104,10 +104,10 @@ def test_raw_weights_match_xgboost(task, scale, outliers):
     [
         {},
         {"categorical": True},
-        {"reg_lambda": 50.0},
-        {"gamma": 9.0},
-        {"learning_rate": 0.7, "max_depth": 6, "n_estimators": 5},
-        {"monotone_constraints": {"up": -1, "down": 1, "other": 1}},
+        in_release({"reg_lambda": 50.0}),
+        in_release({"gamma": 9.0}),
+        in_release({"learning_rate": 0.7, "max_depth": 6, "n_estimators": 5}),
+        in_release({"monotone_constraints": {"up": -1, "down": 1, "other": 1}}),
     ],
     ids=str,
 )
@@ -117,6 +117,7 @@ def test_monotone_constraints_match_xgboost(task, change):
     assert_same_margins(wavy_problem(task, count=4000, **settings))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("task", ["binary", "regression"])
 def test_pipelined_constraints_fit_about_as_well_as_xgboosts(task):
     settings = SETTINGS | {
@@ -160,6 +161,7 @@ def hard_problem(task, count, **settings):
     return problem_of(task, {f"x{at}": own for at, own in enumerate(values)}, labels, **settings)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("task", ["binary", "regression"])
 def test_rare_positives_and_heavy_tails_match_xgboost(task):
     assert_same_margins(hard_problem(task, 50_000, **SETTINGS), tolerance=1e-4)

@@ -8,6 +8,12 @@ expect_close <- function(actual, expected) expect_lt(max(abs(actual / expected -
 tight_glm <- glm.control(epsilon = 1e-14)
 tight_cox <- coxph.control(eps = 1e-14, toler.chol = 1e-15)
 
+# CI starts only some of the exact studies.
+exact_study <- function(name) {
+  skip_if_not(name %in% strsplit(Sys.getenv("EXACT_STUDIES"), " ")[[1]])
+  connect(study = name)
+}
+
 expect_model <- function(fit, oracle, covariance = vcov(oracle)) {
   errors <- sqrt(diag(covariance))
   expect_equal(names(coef(fit)), names(coef(oracle)))
@@ -45,7 +51,7 @@ expect_survival <- function(curves, oracle, times) {
 }
 
 test_that("udca: outcomes from dates, and a covariate with one missing value", {
-  study <- connect(study = "udca")
+  study <- exact_study("udca")
   rows <- within(tables$udca, {
     days <- as.numeric(pmin(death.dt, tx.dt, hprogress.dt, varices.dt, double.dt, worsen.dt, last.dt, na.rm = TRUE) - entry.dt)
     failed <- !is.na(pmin(death.dt, tx.dt, hprogress.dt, varices.dt, double.dt, worsen.dt, na.rm = TRUE))
@@ -70,7 +76,7 @@ test_that("udca: outcomes from dates, and a covariate with one missing value", {
 })
 
 test_that("cgd: repeated rows with delayed entry", {
-  study <- connect(study = "cgd")
+  study <- exact_study("cgd")
   rows <- transform(tables$cgd, bmi = weight / (height / 100)^2)
   expect_table1(study, subset(rows, enum == 1), c("age", "bmi"), "sex", "treat", subset = enum == 1)
 
@@ -90,7 +96,7 @@ test_that("cgd: repeated rows with delayed entry", {
 })
 
 test_that("rotterdam: survival, and competing risks", {
-  study <- connect(study = "rotterdam")
+  study <- exact_study("rotterdam")
   rows <- tables$rotterdam
   expect_table1(study, rows, c("age", "pgr"), "size", "hormon")
 
@@ -123,7 +129,7 @@ test_that("rotterdam: survival, and competing risks", {
 })
 
 test_that("rotterdam: generalized linear models have R's methods", {
-  study <- connect(study = "rotterdam")
+  study <- exact_study("rotterdam")
   rows <- tables$rotterdam
   youngest <- 40
   fit <- quietly(fed_glm(study, chemo ~ age + meno, binomial, subset = age >= youngest & size %in% c("<=20", ">50")))
@@ -160,7 +166,7 @@ test_that("rotterdam: generalized linear models have R's methods", {
 
 test_that("a guarded study gives estimates, and explains what it withholds", {
   expect_error(fed_count(connect()), "several studies")
-  expect_error(fed_count(connect(study = "cgd", token = Sys.getenv("ANALYST"))), class = "lepton_forbidden")
+  expect_error(fed_count(connect(study = "udca", token = Sys.getenv("ANALYST"))), class = "lepton_forbidden")
   study <- connect(token = Sys.getenv("ANALYST"))
   expect_setequal(columns(study)$name, setdiff(names(tables$guarded), "site"))
   fit <- fed_glm(study, death ~ age + meno, binomial)

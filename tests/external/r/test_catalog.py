@@ -1,4 +1,4 @@
-"""The catalog as a data frame. Run with scripts/test --suite r."""
+"""The catalog as a data frame. Run with scripts/test --with r."""
 
 from node.ledger.contracts import schemas
 from node.testing.cluster import Cluster

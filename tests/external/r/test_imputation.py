@@ -1,4 +1,4 @@
-"""Multiple imputation against R's `mice`. Run with scripts/test --suite r."""
+"""Multiple imputation against R's `mice`. Run with scripts/test --with r."""
 
 import json
 import os
@@ -10,6 +10,7 @@ import pytest
 from tests.members.test_remote import server
 from tests.tools.imputation import EFFECTS, Study, simulate, simulate_shape, write_table
 from tests.tools.remote_user import token_of
+from tests.tools.variants import in_release
 
 ORACLE = f"source('{Path(__file__).with_name('imputation.R')}')"
 TERMS = "x + smoker + arm + z"
@@ -69,9 +70,11 @@ expect_error(fed_glm(study, ill ~ x, binomial, auxiliary = "helper"), "Add `impu
 @pytest.mark.parametrize(
     ("formula", "options", "call"),
     [
-        (f"score ~ {TERMS} + I(x^2)", {"weights": "days"}, "lm(FORMULA, rows, weights = days)"),
+        in_release(f"score ~ {TERMS} + I(x^2)", {"weights": "days"}, "lm(FORMULA, rows, weights = days)"),
         (f"ill ~ {TERMS} + site", {"family": "binomial"}, f"glm(FORMULA, binomial, rows, {TIGHT})"),
-        (f"Surv(days, dead) ~ {TERMS}", {"robust": True}, "coxph(FORMULA + strata(site), rows, robust = TRUE)"),
+        in_release(
+            f"Surv(days, dead) ~ {TERMS}", {"robust": True}, "coxph(FORMULA + strata(site), rows, robust = TRUE)"
+        ),
     ],
     ids=MODELS,
 )
@@ -88,6 +91,7 @@ async def test_the_fits_of_the_completed_tables_are_pooled_as_by_mice(rscript, t
         assert [term[key] for term in result["terms"]] == pytest.approx(values, rel=1e-4), key
 
 
+@pytest.mark.tier("release")
 async def test_the_methods_of_r_describe_the_pooled_fit(rscript, tmp_path):
     rows = simulate(0)
     write_table(tmp_path / "rows.csv", {name: rows[name] for name in ("x", "helper", "ill")})

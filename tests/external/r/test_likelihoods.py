@@ -1,4 +1,4 @@
-"""Models on public data sets at four sites, against R on the pooled rows. Run with scripts/test --suite r."""
+"""Models on public data sets at four sites, against R on the pooled rows. Run with scripts/test --with r."""
 
 import csv
 import json
@@ -121,6 +121,7 @@ def assert_equals_r(fit, r):
         assert fit["terms"][1]["p"] == pytest.approx(r["p"], rel=1e-2, abs=0)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.timeout(600)
 async def test_the_r_client_fits_each_model_on_four_daemons(cluster, rscript, tmp_path):  # noqa: F811
     (tmp_path / "cases.json").write_text("[]")

@@ -1,11 +1,24 @@
-"""`R CMD check`, which also runs the package's own tests. Run with scripts/test --suite r."""
+"""The package's own tests, and `R CMD check`. Run with scripts/test --with r."""
 
+import shutil
 import subprocess
+
+import pytest
 
 from node import __version__
 from tests.external.r.conftest import PACKAGE
 
 
+async def test_the_packages_own_tests_pass(rscript, tmp_path):
+    # testthat writes into the tests' folder.
+    shutil.copytree(PACKAGE / "tests", tmp_path, dirs_exist_ok=True)
+
+    output = await rscript("testthat.R")
+
+    assert "[ FAIL 0 |" in output
+
+
+@pytest.mark.tier("release")
 def test_r_cmd_check_has_no_error_warning_or_note(tmp_path, monkeypatch):
     monkeypatch.setenv("LC_ALL", "C.UTF-8")
     subprocess.run(["R", "CMD", "build", PACKAGE], cwd=tmp_path, check=True)

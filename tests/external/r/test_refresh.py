@@ -1,4 +1,4 @@
-"""Refreshing a study from R. Run with scripts/test --suite r."""
+"""Refreshing a study from R. Run with scripts/test --with r."""
 
 import pytest
 

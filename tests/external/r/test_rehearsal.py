@@ -1,4 +1,4 @@
-"""A rehearsal in R, against R on the pooled rows. Run with scripts/test --suite r."""
+"""A rehearsal in R, against R on the pooled rows. Run with scripts/test --with r."""
 
 import sys
 from pathlib import Path
@@ -115,6 +115,7 @@ expect_error(logLik(fit, REML = FALSE), "update")
 }
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", HABITS)
 async def test_the_usual_calls_equal_r_or_are_refused(rscript, tmp_path, name):
     (tmp_path / "habits.R").write_text(SETUP + HABITS[name])
@@ -144,6 +145,7 @@ testthat::expect_equal(found$estimate, expected[-1])
 """
 
 
+@pytest.mark.tier("release")
 async def test_a_factor_as_the_event_means_competing_risks(rscript, tmp_path):
     (tmp_path / "competing.R").write_text(COMPETING)
 

@@ -1,4 +1,4 @@
-"""The R client with servers that don't cooperate. Run with scripts/test --suite r."""
+"""The R client with servers that don't cooperate. Run with scripts/test --with r."""
 
 import json
 

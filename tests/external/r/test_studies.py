@@ -1,4 +1,4 @@
-"""The R client with four daemons, against R on the pooled rows. Run with scripts/test --suite r."""
+"""The R client with four daemons, against R on the pooled rows. Run with scripts/test --with r."""
 
 import asyncio
 from pathlib import Path
@@ -15,6 +15,7 @@ from node.app.practice.processes import ProcessCluster
 from node.edge.storage.genesis import read_genesis
 from tests.members.test_private_clients import private_study
 from tests.tools.remote_user import token_of
+from tests.tools.variants import in_release
 
 HERE = Path(__file__).parent
 SITES = ("m1", "m2", "m3", "m4")
@@ -63,9 +64,10 @@ async def until_height(cluster, height):
 
 
 @pytest.mark.timeout(900)
-async def test_results_equal_those_of_r_on_the_pooled_rows(cluster, rscript, tmp_path):
+@pytest.mark.parametrize("tables", [["udca"], in_release(list(DERIVED))], ids=["udca", "all"])
+async def test_results_equal_those_of_r_on_the_pooled_rows(cluster, rscript, tmp_path, tables):
     await rscript("-e", f"source('{HERE / 'tables.R'}'); write_tables()")
-    for table in DERIVED:
+    for table in tables:
         await start_study(cluster, tmp_path, table, "exact")
     guarded = await start_study(cluster, tmp_path, "guarded", "guarded")
     folder = Folder(cluster.folder("m1"))
@@ -74,11 +76,13 @@ async def test_results_equal_those_of_r_on_the_pooled_rows(cluster, rscript, tmp
     Users(folder).assign("ben", "study", guarded)
 
     script = f"testthat::test_file('{HERE / 'studies.R'}', 'check', stop_on_failure = TRUE)"
-    await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, RESULTS=str(tmp_path), **tokens)
+    variables = {"LEPTON_REMOTE": login_of(folder).address, "RESULTS": str(tmp_path), "EXACT_STUDIES": " ".join(tables)}
+    await rscript("-e", script, **variables, **tokens)
 
     assert verify_page(tmp_path / "fit.html", read_genesis(folder.genesis)).result["rows"] == 2982
 
 
+@pytest.mark.tier("release")
 @pytest.mark.timeout(600)
 async def test_the_habits_of_r_users_give_the_results_of_r(cluster, rscript, tmp_path):
     await rscript("-e", f"source('{HERE / 'tables.R'}'); write_tables()")

@@ -1,4 +1,4 @@
-"""A program that fails at one of three members. Needs bubblewrap: `scripts/test --suite sandbox` runs this file."""
+"""A program that fails at one of three members. Needs bubblewrap: `scripts/test --with sandbox` runs this file."""
 
 import asyncio
 import json

@@ -16,6 +16,7 @@ from node.base.types import Digest, OrgId
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.one_shot import try_program
 from node.learning.worker.outputs import OutputSettings
+from tests.tools.variants import in_release
 
 JOB = Digest(bytes(32))
 MODEL = """
@@ -57,6 +58,7 @@ def test_this_machine_has_walls():
     assert why_not() is None
 
 
+@pytest.mark.tier("release")
 def test_an_honest_program_runs(data):
     assert tried(data, "pass").rows == 100
 
@@ -113,7 +115,7 @@ def test_its_working_directory_is_the_output_folder_and_shows_no_other(data, tmp
     assert (tmp_path / "outputs" / "job" / "model.pt").read_text() == "kept"
 
 
-@pytest.mark.parametrize("unlink", ["pass", "os.unlink('much')"])
+@pytest.mark.parametrize("unlink", [in_release("pass"), "os.unlink('much')"])
 def test_it_is_killed_above_its_quota(data, unlink):
     program = f"import os, time; f = open('much', 'wb'); {unlink}; f.write(bytes(2 << 20)); time.sleep(600)"
 

@@ -1,4 +1,4 @@
-"""The memory limit inside the sandbox: the tests of tests/cluster/compute/test_memory.py, and the sandbox's own tmpfs."""
+"""The memory limit inside the sandbox: the tests of tests/cluster/compute/test_memory.py, and its own tmpfs."""
 
 import pytest
 
