@@ -9,7 +9,7 @@ no recovery log to resume after a restart, and it may miss blocks.
 - `PREPARING`: it fetches all statistics, derives the preprocessing and the initial model, and reports their digests.
 - `REDUCING`: it fetches its range of every update (`FetchLeaves`), sums it (`Reduce`) and reports the root. It reports
   only once it also holds its backup copies and, in a secure job, its shares from every candidate (`FetchShares`). So
-  when the contributors become final, the survivors already have what they need to finish without any one of them.
+  when the contributors become final, the others have the data to finish without any one of them, if they are a quorum.
 - `CLOSING`: it fetches the other sums (`FetchResult`), recovers the seeds of a secure job's masks (`Unmask`), computes
   the new model (`MakeModel`) and reports its digest.
 - `CLOSED`: it finishes computing the model if the others were faster.

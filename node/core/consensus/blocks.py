@@ -23,7 +23,8 @@ The fast path is that of SBFT (Golan Gueta et al., arXiv:1804.01626), without it
   the proposer must propose that block again, and every member checks this.
 - A member with a quorum of prepares waits for the rest for at most 1/40 of the round timeout, or until another member
   commits. It waits only at the first height, at every 16th, and if the proposal carries an all-prepared certificate for
-  the parent. All members therefore wait at the same heights, and an offline member costs one wait per 16 blocks.
+  the parent. All members therefore wait at the same heights, and an offline member costs one wait per 16 blocks. It
+  also costs a round timeout whenever it is the proposer.
 - A member that decided without committing sends its commit to any peer that commits later (`messages`), since that peer
   missed a prepare.
 

@@ -8,7 +8,7 @@
 3. The algorithm trains in a worker process, and quantizes the weighted change to integers.
 4. `Packer` pads and masks the integers, and builds their Merkle tree, while the update is encrypted and synced to disk.
 5. It splits the seeds of the masks into shares, which have a Merkle root of their own.
-6. It records the commitment in the member's journal, and returns both roots for `round_plan` to submit.
+6. It records the commitment in its journal of permits, and returns both roots for `round_plan` to submit.
 
 Invariants:
 
@@ -23,9 +23,9 @@ What a failure discards:
 
 - A crash before the update is stored discards the local training. None of it was sent, so the member trains again.
 - A later crash loses no training. The file has the update's secret seed, so the member can deal the same shares again.
-- If training raises an error, the round goes on without this member. A plain job first retries if it needs the member,
-  up to `ATTEMPTS_MAX` attempts in all. If training fails everywhere, a plain job fails, and secure, robust and private
-  jobs retry until the proposer stops them.
+- If training raises an error, the round goes on without this member, provided that `minimum` members remain. A plain
+  job first retries if it needs the member, up to `ATTEMPTS_MAX` attempts in all. If training fails everywhere, a plain
+  job fails, and secure, robust and private jobs retry until the proposer stops them.
 """
 
 import asyncio

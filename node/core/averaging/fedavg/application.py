@@ -6,6 +6,9 @@ the exponent e sets the round's *scale*. This module converts the unmasked sum b
 
     new = base + float32(float64(sum) * 2^(e - 21) / weight)
 
+That is FedAvg at full precision. Fewer bits, momentum or a server optimizer change the formula, but not the argument.
+A secure job's exponent is fixed by its terms.
+
 Two members get the same model because all of these hold:
 
 - The ledger fixes every input: the base model's digest, the exponent, the contributors and their weights, the root of

@@ -22,7 +22,9 @@ Below, n is the number of participants and m is the job's `minimum`, at least 3.
    the sum. The pairwise masks among contributors have already cancelled.
 
 The invariant is that no member has all its seeds revealed. A contributor's update stays hidden by its pairwise masks
-with the other contributors, and a dropped member's by its self mask.
+with the other contributors, and a dropped member's by its self mask. This holds against at most m - 2 colluding
+members: m - 1 of them can reconstruct any seed, and unmask the leaves that they receive. By default, m is more than two
+thirds of the participants.
 
 When something fails:
 

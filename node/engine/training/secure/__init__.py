@@ -1,4 +1,4 @@
-"""The engine's side of secure aggregation. The protocol is described in `docs/internals/secure-aggregation.md`.
+"""The engine's side of secure aggregation. The protocol is described in `node.core.averaging.sum.masks`.
 
 Start with `aggregation`, which runs the work items. `keys` stores each job's key, `holding` the shares, and
 `durability` sums and backup leaves. `pieces` and `serving` exchange shares with other members.

@@ -24,7 +24,8 @@ Invariants:
   If a single reducer cannot get a member's leaves, either could be at fault. So both stay, and the range moves to a
   third member (`pass-on`) if the job can spare a reducer.
 
-When a member dies:
+When a member dies, the round continues only if the others still form a quorum, and otherwise waits. A secure job has a
+`minimum` of at least three, so it needs a cohort of four to continue without one member. In a cohort of four or more:
 
 - Before it has committed, it is reported `late` and dropped. The other commitments stand.
 - After it has committed, it is dropped in `REDUCING` if its sum is `late` or its leaves or shares are `missing`. That
@@ -33,17 +34,24 @@ When a member dies:
 - In `CLOSING`, its update still counts, and the backup reducer recomputes its sum from the same contributors. If the
   reported sum remains unavailable, a quorum of `late` reports replaces it with the backup's. If a second member is
   down too, the round may have to wait, because recomputing a sum needs the leaves of every other contributor.
-- In any phase, the round waits if it needs a quorum and too few members are alive to form one.
+- In `PREPARING`, it is dropped only if its statistics are `missing`, although any member that has them can serve them.
+  Otherwise, a quorum finishes the round without its report.
 
-A dropped member is absent from later rounds. Once it has loaded its data again, it calls `present` and joins the next
-round. From protocol version 2, it can also join a cohort of two that is still committing.
+A dropped member contributes nothing, but stays in this round's cohort, so the quorum doesn't shrink. It is absent from
+later rounds until it has loaded its data again and calls `present`. It then contributes from the next round, and in a
+secure, robust or private job also reports in the open one. From protocol version 2, it can also join a cohort of two
+that is still committing.
 
 A plain job fails if fewer than `minimum` contributors remain. Secure, robust and private jobs wait instead, so that an
 outage doesn't waste a privacy budget: the round returns to `COMMITTING`, keeps its commitments so that nobody trains
 twice, and readmits members as they return (`waiting`). Any job fails once no model can reach a quorum.
 
-If members evaluate models, an extra `COMMITTING` phase evaluates the final one. If they pool their scores, a round
-without training precedes it (`pooling`). Exact jobs drop nobody, and close rounds unanimously (`exact`, `chained`).
+Three variants build on these phases:
+
+- If members evaluate each model on their validation rows, an extra `COMMITTING` phase reports on the final one.
+- If they reveal only the sum of their scores, a round without training adds up the final model's scores (`pooling`).
+- Exact jobs, such as statistical queries, need every participant's input. They drop nobody, and close rounds
+  unanimously (`exact`, `chained`).
 """
 
 from dataclasses import replace
@@ -338,6 +346,7 @@ def drop(open_: OpenRound, member: OrgId, why: str) -> None:
     if not open_.protection.waits or member not in open_.round.dropped:
         open_.round = replace(open_.round, dropped=(*open_.round.dropped, member))
     if open_.is_short:
+        # The round waits for members to return.
         _regroup(open_)
         return
     if open_.is_verifying and member not in open_.round.candidates:
@@ -347,6 +356,11 @@ def drop(open_: OpenRound, member: OrgId, why: str) -> None:
     if open_.round.phase is Phase.COMMITTING:
         end_committing(open_)
         return
+    _start_attempt_without(open_, member)
+
+
+def _start_attempt_without(open_: OpenRound, member: OrgId) -> None:
+    """Discard all reports and sums, because they include this candidate's update."""
     candidates = tuple(org for org in open_.round.candidates if org != member)
     open_.round = replace(
         open_.round, attempt=open_.round.attempt + 1, candidates=candidates, lates=(), missing=(), prepared=()
