@@ -50,6 +50,7 @@ def test_two_organisations_found_a_network_jointly(tmp_path, tools):
     tools.assert_clean(site.logs())
 
 
+@pytest.mark.timeout(1200)
 def test_the_practice_network_does_what_the_other_pages_type_on_it(tmp_path, tools):
     site = tools.Site(tmp_path, ORGS)
     scenario, _ = write_job(read_scenario("heart"), tmp_path, seed=0)

@@ -3,6 +3,7 @@
 import shlex
 import sys
 import time
+import timeit
 from collections import defaultdict
 from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
@@ -20,9 +21,12 @@ REFERENCE_WORK_S = 0.0023
 
 def time_fixed_work() -> float:
     """The CPU seconds of a fixed piece of work, which show how fast this machine is."""
-    started = time.thread_time()
+    # The first repetitions find cold caches.
+    return min(timeit.repeat(_fixed_work, timer=time.thread_time, number=1, repeat=5))
+
+
+def _fixed_work() -> None:
     sorted(str(number * number) for number in range(10_000))
-    return time.thread_time() - started
 
 
 def tree_cpu_s() -> float:
