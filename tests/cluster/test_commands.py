@@ -1,6 +1,7 @@
 """`lepton` as two operators use it: founding, daemon, data, a job, the chain, a model; and what it refuses, in words.
 
-Every command is a process of its own. The two members are founded by the commands alone.
+The two members are founded by the commands alone, each in a process of its own. After that, most commands run in this
+process, except in the tests of the release tier.
 """
 
 import asyncio
@@ -25,6 +26,8 @@ from node.cli.main import lepton as application
 from node.edge.rpc import LISTED_MAX, OperatorClient
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 from node.ledger.contracts.sharing import Register
+from tests.tools.suites.selection import tier_of
+from tests.tools.suites.tiers import RELEASE
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -38,6 +41,8 @@ RECIPE = {
 REPLICA_BYTES = 2 * SEALED_BYTES_MAX
 """Room for a copy of two chunks: the description of the data and a small file."""
 STATUS_KEYS = {"org", "height", "head_digest", "state_root", "training_round", "peers", "memory_mb", "version"}
+COMMAND_LINE = get_command(application)
+"""Built once, because `CliRunner` would build it again for each help page."""
 
 
 class Pair:
@@ -47,15 +52,21 @@ class Pair:
         self.root = root
         self.tools = tools
         self.daemons = {}
+        self.starts_processes = True
 
     def folder(self, org):
         return self.root / org
 
     def lepton(self, org, *words):
-        return self.tools.lepton("--dir", self.folder(org), *words)
+        arguments = ["--dir", str(self.folder(org)), *map(str, words)]
+        if self.starts_processes:
+            return self.tools.lepton(*arguments)
+        done = CliRunner().invoke(application, arguments, env={"COLUMNS": "200", "NO_COLOR": "1"})
+        assert done.exit_code == 0, f"lepton {words}: {done.exception!r} {done.output}"
+        return done
 
     def json(self, org, *words):
-        return self.tools.lepton_json("--dir", self.folder(org), *words)
+        return json.loads(self.lepton(org, *words, "--json").stdout)
 
     def refused(self, org, *words):
         return self.tools.refused("--dir", self.folder(org), *words)
@@ -99,7 +110,7 @@ def rows(count, first):
 
 
 @pytest.fixture(scope="module")
-def pair(tmp_path_factory, tools):
+def founded_pair(tmp_path_factory, tools):
     pair = Pair(tmp_path_factory.mktemp("pair"), tools)
     genesis = pair.root / "duo.json"
     try:
@@ -123,6 +134,12 @@ def pair(tmp_path_factory, tools):
     finally:
         pair.stop()
     tools.assert_clean({org: (pair.folder(org) / "daemon.log").read_text() for org in ("east", "west")})
+
+
+@pytest.fixture
+def pair(founded_pair, request):
+    founded_pair.starts_processes = tier_of(request.node) == RELEASE
+    return founded_pair
 
 
 def test_cards_and_the_genesis_say_who_founded_the_network(pair):
@@ -213,6 +230,7 @@ def copies(pair, name):
     return {copy["holder"]: (copy["state"], copy["why"]) for copy in pair.json("east", "data", "show", name)["copies"]}
 
 
+@pytest.mark.tier("release")
 def test_copies_are_asked_for_held_declined_and_released(pair):
     about = ("--label", "Rows", "--purpose", "tests", "--yes")
     small, large = pair.root / "small.csv", pair.root / "large.npz"
@@ -487,6 +505,7 @@ def test_mistakes_are_answered_in_one_sentence(pair, tmp_path, tools):
     assert tools.lepton("--dir", stranger, "status", "--nonsense", check=False).returncode == 2
 
 
+@pytest.mark.tier("release")
 def test_a_draft_knows_data_sets_that_no_list_shows_any_more(pair):
     names = ["oldest", *(f"newer-{number}" for number in range(LISTED_MAX))]
     first, *others, last = [("sharing", "register", encode(Register(name, Digest(bytes(32))))) for name in names]
@@ -519,12 +538,13 @@ def commands(command, path=()):
 
 @pytest.mark.parametrize(
     ("path", "is_group"),
-    [pytest.param(*found, id=" ".join(found[0])) for found in commands(get_command(application))],
+    [pytest.param(*found, id=" ".join(found[0])) for found in commands(COMMAND_LINE)],
 )
-def test_every_command_explains_itself_with_an_example(path, is_group):
-    helped = CliRunner().invoke(application, [*path, "--help"])
+def test_every_command_explains_itself_with_an_example(path, is_group, capsys):
+    exit_code = COMMAND_LINE.main([*path, "--help"], prog_name="lepton", standalone_mode=False)
+    output = capsys.readouterr().out
 
-    assert helped.exit_code == 0
-    assert " ".join(path[-1:]) in helped.output
-    assert is_group or "lepton " in helped.output
-    assert is_group or f"{' '.join(path)}" in helped.output.split("Example:")[1]
+    assert exit_code == 0
+    assert " ".join(path[-1:]) in output
+    assert is_group or "lepton " in output
+    assert is_group or f"{' '.join(path)}" in output.split("Example:")[1]

@@ -147,6 +147,7 @@ async def test_killed_while_the_model_is_gathered(trial):
     await killed_and_back(trial, victim, witness)
 
 
+@pytest.mark.tier("release")
 async def test_proposer_killed_while_votes_are_out(trial):
     victim, witness = "long_beach", "cleveland"
     await trial.until_training_with_all(witness)
@@ -181,6 +182,7 @@ async def test_the_job_ends_with_the_same_bytes_everywhere(trial, tools):
     assert found["state_root"] == statuses["budapest"]["state_root"]
 
 
+@pytest.mark.tier("release")
 async def test_with_two_of_four_killed_no_block_is_made_until_one_returns_and_the_wiped_one_votes_again(trial):
     site = trial.site
     up, down = ["budapest", "long_beach"], ["cleveland", "zurich_basel"]

@@ -246,6 +246,7 @@ def test_a_private_study_goes_on_with_what_it_had_left_and_a_restored_founder(fo
         assert net.json("east", "verify", root / page, "--genesis", site.folder("east") / "genesis.json")["holds"]
 
 
+@pytest.mark.tier("release")
 def test_the_survivor_of_two_refounds_and_the_absent_member_and_a_backup_follow(found, tools):
     net = found("east", "north")
     site, root = net.site, net.root

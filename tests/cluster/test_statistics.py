@@ -110,6 +110,7 @@ def assert_same_fit(fit, expected):
     assert {term["name"]: (term["estimate"], term["std_error"]) for term in fit["terms"]} == estimates(expected)
 
 
+@pytest.mark.tier("release")
 def test_descriptive_queries_equal_those_of_the_pooled_rows(net):
     ages = np.array([row[0] for rows in ROWS.values() for row in rows])
 
@@ -124,6 +125,7 @@ def test_descriptive_queries_equal_those_of_the_pooled_rows(net):
     assert "<svg" in (net.root / "age.svg").read_text()
 
 
+@pytest.mark.tier("release")
 def test_survival_queries_equal_those_of_the_pooled_rows(net):
     km = net.stats("km", "--time", "days", "--event", "died", "--by", "arm")
     cox = net.stats("cox", "Surv(days, died) ~ age + arm")
@@ -183,6 +185,7 @@ def test_a_query_runs_during_training_and_then_validates_the_model(net, tools):
     assert validation["auc"] > 0.5
 
 
+@pytest.mark.tier("release")
 def test_a_study_of_two_sites(net):
     rows = {"east": trial_rows(4), "north": trial_rows(5)}
     pooled = write_trial(net.root / "two.csv", rows["east"] + rows["north"])

@@ -101,6 +101,7 @@ async def test_the_model_survives_a_missing_link_a_new_node_key_and_a_crash(tmp_
         assert m1.up.training._chained.node_keys()["m1"] == key
 
 
+@pytest.mark.tier("release")
 async def test_two_members_exchange_sums_that_exceed_a_message(tmp_path):
     columns = [{"kind": "numeric", "name": f"x{at}"} for at in range(24)]
     recipe = tree_recipe(max_depth=7, max_bin=256) | {"columns": columns}

@@ -124,7 +124,6 @@ def read_everything(member):
     json.dumps([backend.status(), jobs, models, [backend.read(topic, {}) for topic in topics]], allow_nan=False)
 
 
-@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("version", "waves"), [in_release(protocol.FIRST, 3), in_release(protocol.LATEST, 3), (protocol.LATEST, 1)]
 )

@@ -34,8 +34,11 @@ from node.web.uploads import UploadFailed, Uploads
 from tests.members.test_validation import RECIPE
 from tests.members.test_web import dashboard, eventually
 from tests.members.test_web_studies import write_genesis
+from tests.tools.inline_statistics import inline_statistics, statistics_processes  # noqa: F401
 from tests.tools.sharing import add_rows
 from tests.tools.trial_rows import trial_rows, write_trial
+
+pytestmark = pytest.mark.usefixtures("inline_statistics")
 
 UNKNOWN = "f" * 64
 QUERIES = {
@@ -195,6 +198,7 @@ async def test_every_method_is_permitted_to_exactly_its_roles(site):
             assert (await net.http.post(path, json={})).json()["error"]["type"] == "Unauthorized"
 
 
+@pytest.mark.usefixtures("statistics_processes")
 async def test_an_analyst_proposes_queries_and_downloads_with_json_alone(site, tmp_path):
     async with site() as net:
         analyst, approver = net.analyst, net.approver

@@ -8,6 +8,7 @@ import re
 import pytest
 from typer.testing import CliRunner
 
+from node.analytics.linkage.client import LinkageWorker
 from node.api import DaemonRefused, InvalidArgument, Member
 from node.api.remote import Forbidden, RemoteMember
 from node.cli.main import lepton
@@ -19,6 +20,7 @@ from tests.members.test_two_approvers import events
 from tests.members.test_web import EVIL, dashboard
 from tests.members.test_web_access import signed_in
 from tests.members.test_web_studies import confirmed
+from tests.tools.linkage_members import inline_request
 from tests.tools.remote_user import token_of
 from tests.tools.sharing import add_rows, client
 
@@ -97,7 +99,9 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
         assert (await own.linkages.wait(again.id))["reason"] == "refused by m2: no basis"
 
 
-async def test_two_approvers_use_the_dashboard_and_the_api_and_others_see_no_result(tmp_path):
+async def test_two_approvers_use_the_dashboard_and_the_api_and_others_see_no_result(tmp_path, monkeypatch):
+    # Each review and each attempt would start a worker process.
+    monkeypatch.setattr(LinkageWorker, "request", inline_request)
     settings = {"approvals": {"people": 2}}
     async with (
         Cluster(2, network="memory", settings=settings) as cluster,

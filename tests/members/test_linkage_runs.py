@@ -113,6 +113,7 @@ async def test_a_kill_midway_costs_one_attempt_and_an_offline_peer_none(tmp_path
         net.assert_matched()
 
 
+@pytest.mark.tier("release")
 async def test_no_view_shows_the_state_from_before_an_approval(tmp_path, monkeypatch):
     async with linkers(tmp_path, ()) as net:
 
@@ -146,6 +147,7 @@ async def test_no_view_shows_the_state_from_before_an_approval(tmp_path, monkeyp
         await net.until(id_, "done", [BANK])
 
 
+@pytest.mark.tier("release")
 async def test_a_quota_with_nothing_left_is_called_used_up(tmp_path):
     async with linkers(tmp_path, ()) as net:
         net.hold_messages()
@@ -159,6 +161,7 @@ async def test_a_quota_with_nothing_left_is_called_used_up(tmp_path):
         assert "You have 42 ids, but the quota of bank is used up. Ask it" in net.show(INSURER, id_)["reason"]
 
 
+@pytest.mark.tier("release")
 async def test_both_end_with_the_keys_of_one_attempt_wherever_one_is_killed(tmp_path, monkeypatch):
     async with linkers(tmp_path) as net:
 
@@ -325,7 +328,7 @@ async def test_bad_choices_propose_nothing(tmp_path):
 
 
 async def test_a_quota_below_the_ids_of_a_running_attempt_is_refused(tmp_path):
-    async with linkers(tmp_path) as net:
+    async with linkers(tmp_path, ()) as net:
         net.hold_messages()
         id_ = await net.start()
         await net.midway(id_)
@@ -347,7 +350,7 @@ async def test_a_data_set_is_not_registered_after_a_stop(tmp_path, monkeypatch):
         raise refused.value
 
     monkeypatch.setattr(LinkageData, "_register", stop_first)
-    async with linkers(tmp_path) as net:
+    async with linkers(tmp_path, ()) as net:
         id_ = await net.start()
 
         await asyncio.wait_for(ended.wait(), WAIT_S)

@@ -24,9 +24,12 @@ from tests.members.test_opt_out import owner, table
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed, write_genesis
 from tests.tools.forgery import forging
+from tests.tools.inline_statistics import inline_statistics, statistics_processes  # noqa: F401
 from tests.tools.remote_user import command, token_of
 from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster
+
+pytestmark = pytest.mark.usefixtures("inline_statistics")
 
 OPEN_SEX = {"kind": "categorical", "levels": ("F",), "open": True}
 EXACT = {"disclosure": "exact", "columns": PLAN["columns"] | {"sex": OPEN_SEX}}
@@ -70,6 +73,7 @@ async def follow_states(member):
     return [permit["state"] for permit in await member.permits.list(all=True) if permit["kind"] == "follow"]
 
 
+@pytest.mark.usefixtures("statistics_processes")
 async def test_a_refresh_moves_all_sites_at_once_and_asks_only_owners_that_do_not_follow(tmp_path):
     questions = []
     async with (
@@ -336,6 +340,7 @@ async def test_refusing_a_followed_refresh_keeps_the_study_and_leaves_the_next_o
         assert "another purpose: insurance pricing" in "".join((await m1.studies.get(other["id"]))["notes"])
 
 
+@pytest.mark.tier("release")
 async def test_an_owner_is_told_what_a_new_extract_or_a_budget_would_lose(tmp_path):
     said, questions = [], []
     async with study_cluster(1) as net, owner(net.cluster["m1"], confirm=questions.append, say=said.append) as m1:

@@ -35,10 +35,14 @@ from tests.members import test_person_budgets as budgets
 from tests.members import test_validation as validation
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed
+from tests.tools.inline_statistics import inline_statistics, statistics_processes  # noqa: F401
 from tests.tools.remote_user import token_of
 from tests.tools.sharing import add_rows, client, fetched, grant, held_vault, use_held_keys
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
+from tests.tools.variants import in_release
+
+pytestmark = pytest.mark.usefixtures("inline_statistics")
 
 DATA = "m2/rows"
 DESCRIPTION = {"label": "Rows", "purpose": "tests"}
@@ -85,7 +89,8 @@ async def assert_results_lack(bench, persons):
     assert age["overall"]["sd"] == pytest.approx(statistics.stdev(row[0] for row in rows), rel=1e-12)
 
 
-@pytest.mark.parametrize("protocol", [3, 4])
+@pytest.mark.parametrize("protocol", [in_release(3), 4])
+@pytest.mark.usefixtures("statistics_processes")
 async def test_a_study_pauses_and_resumes_without_the_persons(tmp_path, protocol):
     questions = []
     async with (
@@ -129,7 +134,7 @@ async def test_a_study_pauses_and_resumes_without_the_persons(tmp_path, protocol
 
 
 async def test_a_new_study_cannot_use_an_earlier_version_or_a_copy(tmp_path):
-    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         await start_on_data_set(bench, tmp_path)
         await bench.run()
         await member.data.exclude("rows", column="id", ids=["007"])
@@ -151,7 +156,7 @@ async def test_a_new_study_cannot_use_an_earlier_version_or_a_copy(tmp_path):
 
 @pytest.mark.parametrize("is_imported", [False, True])
 async def test_a_study_on_a_plain_file_resumes_on_the_data_set(tmp_path, is_imported):
-    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         (file := (tmp_path if is_imported else m2.folder.root) / "own.csv").write_text(table())
         study = (await bench.propose()).hex()
         await bench.approve("m1")
@@ -169,7 +174,7 @@ async def test_a_study_on_a_plain_file_resumes_on_the_data_set(tmp_path, is_impo
 
 
 async def test_a_running_query_ends_and_is_not_resumed_on_other_rows(tmp_path):
-    async with study_cluster(2) as bench, owner(bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(bench.cluster["m2"]) as member:
         study = await start_on_data_set(bench, tmp_path)
         hold = bench.hold("m2", "commit")
         query = await bench.ask(AGES)
@@ -250,6 +255,7 @@ def delay_stop_until_review(data):
     worker.client.stop, data.review = stop_late, review_late
 
 
+@pytest.mark.usefixtures("statistics_processes")
 async def test_a_study_pauses_while_the_ledger_is_stalled(tmp_path):
     async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         (m2.folder.root / "own.csv").write_text(table())
@@ -269,7 +275,7 @@ async def test_a_study_pauses_while_the_ledger_is_stalled(tmp_path):
 
 
 async def test_the_held_out_rows_of_a_job_are_no_longer_used():
-    async with study_cluster() as bench, owner(m2 := bench.cluster["m2"]) as member:
+    async with study_cluster(analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         job = await validation.train(bench)
         await bench.start(kinds=("validate",))
         await member.data.add(file := m2.folder.root / "job.csv", "rows", **DESCRIPTION)
@@ -401,7 +407,7 @@ async def test_a_refresh_from_a_database_lacks_the_persons():
 
 
 async def test_a_running_job_loses_this_member(tmp_path):
-    async with tree_members(tmp_path) as network:
+    async with tree_members(tmp_path, 2) as network:
         cluster, member = network.cluster, network.clients["m2"]
         header, *lines = network.files["m2"].read_text().splitlines()
         await add_rows(
@@ -426,7 +432,7 @@ async def test_a_running_job_loses_this_member(tmp_path):
         await cluster.until(lambda: job().is_left_out("m2"), WAIT_S)
 
 
-@pytest.mark.parametrize(("unit", "count"), [(None, 300), (budgets.ID, 100)])
+@pytest.mark.parametrize(("unit", "count"), [in_release(None, 300), (budgets.ID, 100)])
 async def test_a_budget_keeps_what_was_spent_and_its_count(tmp_path, unit, count):
     async with Cluster(2, network="memory") as cluster, owner(cluster["m1"]) as member, client(cluster["m2"]) as other:
         await add_rows(cluster, budgets.DATA, budgets.ROWS, tmp_path)

@@ -7,9 +7,12 @@ from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from tests.members.test_opt_out import DATA, DESCRIPTION, assert_results_lack, ids_in, owner, start_on_data_set, table
+from tests.tools.inline_statistics import inline_statistics  # noqa: F401
 from tests.tools.sharing import add_rows, held_vault
 from tests.tools.study_cluster import rows_of, study_cluster
 from tests.tools.workbooks import write_sheet
+
+pytestmark = pytest.mark.usefixtures("inline_statistics")
 
 VISIBLE = ("visible-rows",)
 REFRESHED = table(rows=rows_of("m3"))
@@ -17,7 +20,7 @@ REFRESHED = table(rows=rows_of("m3"))
 
 
 async def test_a_study_resumes_on_its_own_data_set(tmp_path):
-    async with study_cluster(2) as bench, owner(bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(bench.cluster["m2"]) as member:
         await add_rows(bench.cluster, "m2/other", table(), tmp_path)
         study = await start_on_data_set(bench, tmp_path)
         await member.data.exclude("other", column="id", ids=[0])
@@ -39,7 +42,7 @@ def write_workbook(path, **layout):
 
 
 async def test_a_study_on_the_visible_rows_of_a_workbook_resumes_without_the_hidden_ones(tmp_path):
-    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         workbook = write_workbook(tmp_path / "own.xlsx", hidden=[2, 3])
         study = (await bench.propose()).hex()
         await bench.approve("m1")
@@ -59,7 +62,7 @@ async def test_a_study_on_the_visible_rows_of_a_workbook_resumes_without_the_hid
 
 @pytest.mark.parametrize("read_as", [VISIBLE, ("all-rows",)])
 async def test_no_hidden_row_returns_after_the_opt_out_of_a_hidden_person(tmp_path, read_as):
-    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         workbook = write_workbook(tmp_path / "own.xlsx", hidden=[2, 3, 4, 5])
         study = await bench.propose()
         await bench.approve("m1")
@@ -83,7 +86,7 @@ async def test_no_hidden_row_returns_after_the_opt_out_of_a_hidden_person(tmp_pa
 
 
 async def test_a_study_on_a_workbook_that_was_added_later_needs_an_amendment(tmp_path):
-    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         workbook = write_workbook(m2.folder.root / "own.xlsx")
         study = await bench.propose()
         await bench.approve("m1")
@@ -103,7 +106,7 @@ async def test_a_study_on_a_workbook_that_was_added_later_needs_an_amendment(tmp
 
 
 async def test_a_file_in_two_data_sets_resumes_without_the_persons_of_both(tmp_path):
-    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         (m2.folder.root / "own.csv").write_text(table())
         study = (await bench.propose()).hex()
         await bench.approve("m1")
@@ -122,7 +125,7 @@ async def test_a_file_in_two_data_sets_resumes_without_the_persons_of_both(tmp_p
 
 
 async def test_a_study_on_an_earlier_version_gains_no_rows(tmp_path):
-    async with study_cluster(2) as bench, owner(bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(bench.cluster["m2"]) as member:
         study = await start_on_data_set(bench, tmp_path)
         await add_rows(bench.cluster, DATA, REFRESHED, tmp_path)
         excluded = []
@@ -148,7 +151,7 @@ async def test_a_study_on_an_earlier_version_gains_no_rows(tmp_path):
 
 
 async def test_a_study_copy_is_never_the_latest_version(tmp_path):
-    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         study = await start_on_data_set(bench, tmp_path)
         (file := tmp_path / "rows.csv").write_text(REFRESHED)
         await member.data.add(file, "rows", **DESCRIPTION)

@@ -28,12 +28,13 @@ from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, WAIT_S, finished, start
 from tests.members.test_validation import RECIPE, train
 from tests.tools.forgery import forging
+from tests.tools.inline_statistics import inline_statistics, statistics_processes  # noqa: F401
 from tests.tools.scripts import write_data, write_script
 from tests.tools.sharing import client
 from tests.tools.study_cluster import study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
 
-pytestmark = pytest.mark.usefixtures("forked_programs")
+pytestmark = pytest.mark.usefixtures("forked_programs", "inline_statistics")
 
 JOB = {
     "name": "heart",
@@ -77,7 +78,7 @@ def events(member, name):
 
 async def command(member, *arguments, answer=""):
     """Run `lepton` in its own process, because a prompt needs the main thread."""
-    words = [Path(sys.executable).with_name("lepton"), "--dir", member.folder.root, *arguments]
+    words = [sys.executable, "-P", "-m", "node.cli", "--dir", member.folder.root, *arguments]
     streams = {"input": answer, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
     return await asyncio.to_thread(subprocess.run, words, text=True, timeout=WAIT_S, **streams)
 
@@ -158,6 +159,7 @@ async def test_the_daemon_deletes_what_a_crash_or_a_late_write_has_left(tmp_path
         assert ["person" in entry for entry in events(m1, "purged")] == [False]
 
 
+@pytest.mark.tier("release")
 async def test_a_purge_waits_only_for_a_continuation_that_this_member_wants(tmp_path, monkeypatch):
     monkeypatch.setattr(purging, "POLL_S", 0.1)
     async with tree_members(tmp_path, 2, 100) as network:
@@ -181,6 +183,7 @@ async def test_a_purge_waits_only_for_a_continuation_that_this_member_wants(tmp_
         assert (purge.result()["is_purged"], named_after(m1, id_)) == (True, [])
 
 
+@pytest.mark.tier("release")
 async def test_model_remove_names_the_other_rounds_and_is_recorded(tmp_path):
     async with tree_members(tmp_path, 1, 100) as network:
         m1, id_ = network.cluster["m1"], await stored(network, JOB)
@@ -227,6 +230,7 @@ async def test_a_purged_script_does_not_finish_again(tmp_path):
         assert containing(m1, contents) == []
 
 
+@pytest.mark.usefixtures("statistics_processes")
 async def test_a_purged_study_loses_its_results_and_keeps_its_history():
     async with study_cluster(2) as net:
         m1, analyst, first = net.cluster["m1"], net.cluster["analyst"], await net.start()
@@ -262,7 +266,7 @@ async def test_a_purged_study_loses_its_results_and_keeps_its_history():
 
 
 async def test_a_purge_waits_for_a_validation_and_refuses_later_ones():
-    async with study_cluster() as net:
+    async with study_cluster(analyst=False) as net:
         job, m2 = await train(net), net.cluster["m2"]
         id_, query = bytes.fromhex(job["id"]), validation_query(job)
         await net.start(kinds=("validate",))

@@ -13,8 +13,12 @@ from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.all_reduce import AllReduce
 from node.ledger import protocol
 from node.ledger.contracts import membership
+from tests.tools.inline_statistics import inline_statistics  # noqa: F401
 from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
+from tests.tools.variants import in_release
+
+pytestmark = pytest.mark.usefixtures("inline_statistics")
 
 LEVELS = ("a", "b", "c")
 PLAN = {
@@ -134,7 +138,10 @@ async def test_a_version_1_veto_is_shown_with_quoted_commands():
 
 @pytest.mark.parametrize(
     ("version", "change"),
-    [(4, {"columns": {"g": {"kind": "categorical", "levels": ("b", "a", "c")}}}), (3, {"per_site_rules": True})],
+    [
+        (4, {"columns": {"g": {"kind": "categorical", "levels": ("b", "a", "c")}}}),
+        in_release(3, {"per_site_rules": True}),
+    ],
     ids=["reordered-levels", "stricter-rules"],
 )
 async def test_sites_veto_a_rare_level_that_another_branch_merged_with_another_partner(version, change):
@@ -185,6 +192,7 @@ def record_keys(monkeypatch):
     return keys
 
 
+@pytest.mark.tier("release")
 async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
     async with study_cluster(1, analyst=False) as net:
         write_levels(net, (12, 10, 1))
@@ -211,6 +219,7 @@ async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
         assert [key for key in keys if any(query.hex().encode() in key for query in finished)] == []
 
 
+@pytest.mark.tier("release")
 async def test_an_amendments_first_table_reads_only_the_newest_query_of_the_old_version(monkeypatch):
     async with study_cluster(1, analyst=False) as net:
         write_levels(net, (12, 10, 1))

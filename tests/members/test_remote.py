@@ -69,6 +69,7 @@ def suggestion(output, verb):
     return shlex.split(re.search(rf"lepton (--remote \S+ \w+ {verb} .*)", output)[1])
 
 
+@pytest.mark.tier("release")
 async def test_an_analyst_and_an_approver_run_a_study_with_the_suggested_commands(laptop, tmp_path):
     async with server() as (member, url, local):
         await register(local, write_table(tmp_path / "patients.csv"))

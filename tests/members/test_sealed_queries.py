@@ -31,7 +31,11 @@ from node.ledger.contracts.training.state_keys import job_key, round_key
 from node.ledger.contracts.training.types import Job
 from tests.members import test_private_studies as private
 from tests.tools.forgery import forging
+from tests.tools.inline_statistics import inline_statistics, statistics_processes  # noqa: F401
 from tests.tools.study_cluster import ANALYST, PLAN, WAIT_S, Hold, rows_of, study_cluster, write_rows
+from tests.tools.variants import in_release
+
+pytestmark = pytest.mark.usefixtures("inline_statistics")
 
 BLOCKS_MAX = 7
 
@@ -65,6 +69,7 @@ async def until_sealed(net, hold, query, orgs, count):
     )
 
 
+@pytest.mark.usefixtures("statistics_processes")
 async def test_a_regression_takes_at_most_seven_blocks():
     async with study_cluster(4, analyst=False) as net:
         await net.start()
@@ -80,6 +85,7 @@ async def test_a_regression_takes_at_most_seven_blocks():
         await net.cluster.until(lambda: not any(map(net.sealed, net.cluster.members)), WAIT_S)
 
 
+@pytest.mark.tier("release")
 async def test_a_query_continues_after_each_checkpoint(monkeypatch):
     monkeypatch.setattr(chained, "QUERY_CHECKPOINT_AFTER_MS", 0)
     async with study_cluster(2) as net:
@@ -90,7 +96,7 @@ async def test_a_query_continues_after_each_checkpoint(monkeypatch):
         assert net.job(query).training_round == net.job(query).sums == 2
 
 
-@pytest.mark.parametrize(("owners", "sums", "after"), [(3, 0, True), (3, 1, False), (2, 1, True)])
+@pytest.mark.parametrize(("owners", "sums", "after"), [in_release(3, 0, True), (3, 1, False), (2, 1, True)])
 async def test_a_restarted_owner_repeats_its_words_and_reaches_the_same_seal(monkeypatch, owners, sums, after):
     hold = hold_seal(monkeypatch, "m1", sums, after=after)
     async with study_cluster(owners) as net:
@@ -117,6 +123,7 @@ async def test_a_repeat_of_real_sums_has_the_same_dither():
         assert (await net.result(query))["result"]["rows"] == 210
 
 
+@pytest.mark.tier("release")
 async def test_owners_that_cannot_reach_each_other_sum_through_a_relay():
     def is_cut(source, target, _kind):
         return is_started and {source, target} == {"m1", "m2"}
@@ -145,7 +152,7 @@ async def test_the_analyst_gets_neither_the_sums_nor_an_intermediate_state():
             assert encode_state(Transcript()) not in path.read_bytes()
 
 
-@pytest.mark.parametrize("owners", [2, 3])
+@pytest.mark.parametrize("owners", [2, in_release(3)])
 async def test_a_last_sender_that_restarts_cannot_erase_a_veto(monkeypatch, capsys, owners):
     """m2 reads the total with m1's veto, withholds its opening, and then cancels the total."""
     read, totals = asyncio.Event(), []
@@ -354,7 +361,7 @@ async def test_a_site_that_vetoes_a_later_sum_sends_nothing_for_it():
 
 
 async def test_a_site_never_contributes_from_a_state_that_only_the_others_have(monkeypatch):
-    async with study_cluster() as net:
+    async with study_cluster(analyst=False) as net:
         await net.start()
         honest, after_sum = net.calls("m1").data, Statistics.after_sum
 
@@ -393,6 +400,7 @@ async def test_a_ledger_that_is_set_back_does_not_replace_a_lost_log():
         assert (summary["reason"], draws) == ("m1 left: computation-failed", [])
 
 
+@pytest.mark.tier("release")
 async def test_a_query_that_waits_for_sums_ends_after_ten_minutes():
     async with study_cluster() as net:
         await net.start()
@@ -407,7 +415,7 @@ async def test_a_query_that_waits_for_sums_ends_after_ten_minutes():
         await net.cluster.until(lambda: not any(map(net.sealed, net.cluster.members)), WAIT_S)
 
 
-@pytest.mark.parametrize("owners", [2, 3])
+@pytest.mark.parametrize("owners", [2, in_release(3)])
 async def test_a_private_query_draws_its_noise_once_across_restarts(tmp_path, monkeypatch, owners):
     hold = hold_seal(monkeypatch, "m1", 0, after=False)
     async with study_cluster(owners) as net:

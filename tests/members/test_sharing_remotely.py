@@ -209,6 +209,7 @@ async def test_forms_check_deploy_upgrade_and_stop_a_contract(sites):
         assert await decision("stopped") == "waiting"
 
 
+@pytest.mark.tier("release")
 async def test_a_request_that_cannot_be_granted_can_still_be_refused(sites):
     async with sites(people=1) as (owner, recipient), recipient.client("api", "admin") as api:
         request = (await api.requests.ask("m1/rows", purpose="scoring", operation="train")).id

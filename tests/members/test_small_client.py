@@ -1,4 +1,4 @@
-"""Commands without the packages that the small client lacks. The suite `laptop` really installs that client."""
+"""Commands without the packages that the small client lacks. The setup `laptop` really installs that client."""
 
 import sys
 

@@ -28,10 +28,13 @@ from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.members.test_withdrawal_outages import LOGISTIC, network_job
+from tests.tools.inline_statistics import inline_statistics, statistics_processes  # noqa: F401
 from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, client, grant, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, Studies, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
+
+pytestmark = pytest.mark.usefixtures("inline_statistics")
 
 M1, M2, M3 = OrgId("m1"), OrgId("m2"), OrgId("m3")
 DATA = "m2/rows"
@@ -102,6 +105,7 @@ async def test_a_pending_refusal_leaves_a_query_that_has_started():
         assert (await bench.ended(query))["reason"].startswith("m2")
 
 
+@pytest.mark.usefixtures("statistics_processes")
 async def test_deleting_a_data_set_stops_its_worker_and_refuses_new_queries(tmp_path):
     async with study_cluster(2, analyst=False) as bench:
         cluster, owner = bench.cluster, bench.cluster[M2]

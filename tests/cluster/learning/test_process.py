@@ -176,6 +176,7 @@ async def test_exceeding_the_memory_limit_is_reported_and_the_next_request_gets_
     await learner.close(JOB)
 
 
+@pytest.mark.tier("release")
 async def test_an_allocation_above_the_memory_limit_names_the_limit(tmp_path):
     data = tmp_path / "many.csv"
     data.write_text("age,ill\n" + "".join(f"{row},{row % 2}\n" for row in range(60_000)))
@@ -219,6 +220,7 @@ async def test_closing_in_mid_training_ends_the_process(learner, data):
     assert children() == []
 
 
+@pytest.mark.tier("release")
 async def test_a_hundred_megabytes_pass_unharmed(learner, data):
     plan = await prepared(learner, data, recipe([4096, 6000], epochs=1, batch_rows=None))
 
@@ -374,6 +376,7 @@ asyncio.run(main(sys.argv[1].encode(), Path(sys.argv[2])))
 """
 
 
+@pytest.mark.tier("release")
 def test_a_killed_daemon_leaves_no_learning_process_even_in_mid_training(data):
     declared = recipe(epochs=1000, batch_rows=1).decode()
     daemon = subprocess.Popen([sys.executable, "-c", DAEMON, declared, str(data)], stdout=subprocess.PIPE)
@@ -400,7 +403,7 @@ async def test_the_worker_is_a_batch_process_and_leaves_ctrl_c_to_the_daemon(lea
 
 def test_the_process_ends_when_its_parent_is_gone():
     child = subprocess.Popen(
-        [sys.executable, "-m", "node.base.sandbox.background", "node.learning.worker.process"],
+        [sys.executable, "-P", "-m", "node.base.sandbox.background", "node.learning.worker.process"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )
@@ -452,6 +455,7 @@ def programmed() -> bytes:
     return json.dumps(json.loads(recipe()) | {"model": {"kind": "program", "source": source}}).encode()
 
 
+@pytest.mark.usefixtures("forked_programs")
 async def test_requests_of_one_program_at_the_same_time_share_its_process(data):
     learner = ProcessLearner(A, unconfined=True)
     try:

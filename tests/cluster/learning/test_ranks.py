@@ -12,6 +12,7 @@ from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import start_of
 from node.learning.worker.learner import ProcessLearner
 from tests.tools.coded_rows import LOGISTIC, coded_rows
+from tests.tools.variants import in_release
 
 JOB, ORG = Digest(bytes(32)), OrgId("a")
 TRAINING = {"epochs": 2, "batch_rows": 13, "optimiser": "sgd", "learning_rate": 0.1, "momentum": 0.5}
@@ -202,7 +203,9 @@ async def test_all_ranks_read_the_table_with_the_approved_hints(pair, tmp_path):
     assert np.frombuffer(two.parameters, "<f4") == pytest.approx(np.frombuffer(one.parameters, "<f4"), abs=1e-5)
 
 
-async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
+@pytest.mark.usefixtures("forked_programs")
+@pytest.mark.parametrize("with_failures", [False, in_release(True)])
+async def test_two_ranks_match_one_process_even_if_one_fails(pair, data, with_failures):
     # One test, because starting the processes takes much longer than training. Batches of three leave a single example.
     model, training = {"kind": "program", "source": PROGRAM}, {**TRAINING, "batch_rows": 3, "weight_decay": 0.1}
     program = {"label": TABLE["label"], "model": model, "training": training, "seed": 0, "reproducible": True}
@@ -230,6 +233,9 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     await pair.assert_secret_seeds_and_equal_batches(data)
     assert len(pair.other_ranks()) == 1
     assert pair.log == []
+    if not with_failures:
+        # Each failure starts another rank, which imports torch.
+        return
 
     failing, _ = await pair.prepare({**program, "model": {**model, "config": {"fails": True}}}, data)
     await pair.assert_equal_round(failing, data)
@@ -249,9 +255,7 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):
     ("signal", "grace_s", "timeout_s", "expected"),
     [
         ("SIGKILL", 0, 100, "status -9\n.* one process trains the rest of the job"),
-        pytest.param(
-            "SIGSTOP", 100, 0.5, "one process trains this round: .*Timed out", marks=pytest.mark.tier("release")
-        ),
+        ("SIGSTOP", 100, 0.5, "one process trains this round: .*Timed out"),
     ],
     ids=["lost", "hung"],
 )
