@@ -47,7 +47,9 @@ def read_published(training: View, job: JobView, number: int) -> tuple[dict[str,
             return {}, None
         return {}, selection.value_of(selected.steps)
     reports = () if reported is None else reported.reported
-    members: dict[str, float] = {report.org: selection.value_of(report.steps) for report in reports}
+    # The ledger has the reports in the order of their arrival.
+    by_name = sorted(reports, key=lambda report: report.org)
+    members: dict[str, float] = {report.org: selection.value_of(report.steps) for report in by_name}
     steps, rows = {one.org: one.steps for one in reports}, {one.org: one.rows for one in job.approvals}
     return members, published_score(steps, rows, job.aggregation.max_byzantine, selection)
 
