@@ -10,6 +10,8 @@ from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts.sharing import Register
 
+pytestmark = pytest.mark.tier("release")
+
 ORGS = ("m1", "m2", "m3", "m4")
 LATER = "9.9.9"
 AHEAD = 12
@@ -24,7 +26,6 @@ def install(root):
     return {"PYTHONPATH": os.pathsep.join(filter(None, [str(package.parent), os.environ.get("PYTHONPATH")]))}
 
 
-@pytest.mark.tier("release")
 async def test_who_lacks_the_adopted_cel_waits_and_says_so(tmp_path, tools):
     site = tools.Site(tmp_path, ORGS)
     site.found("four")

@@ -15,7 +15,7 @@ from node.app.practice.signals import INTERRUPTED
 from tests.bench import namespaces
 from tests.tools import ROOT
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(300)]
 
 
 @contextmanager
@@ -55,7 +55,6 @@ def assert_stops(bench, descendants):
     return output
 
 
-@pytest.mark.tier("release")
 def test_a_part_that_computes_in_other_processes_is_stopped_and_earlier_results_are_kept(tmp_path):
     with running(tmp_path / "results.json", "sharing-rules", "private-statistics-50000", "--count", "9999") as bench:
         output = assert_stops(bench, descendants_once(bench, "--multiprocessing-fork", 1))
@@ -65,7 +64,6 @@ def test_a_part_that_computes_in_other_processes_is_stopped_and_earlier_results_
     assert re.search(r"run 1 of 1 took \d+ s: decisions_per_s", output)
 
 
-@pytest.mark.tier("release")
 def test_daemons_and_namespaces_are_removed_even_if_their_creator_is_killed(tmp_path):
     if (reason := namespaces.why_unavailable()) is not None:
         pytest.skip(reason)

@@ -188,6 +188,7 @@ def test_commands_read_a_snapshot_by_name(net, tmp_path):
     net.run("data", "check", "named", "--schema", tmp_path / "schema.toml")
 
 
+@pytest.mark.tier("release")
 def test_approved_job_and_study_keep_their_version(net, tmp_path):
     net.postgres.execute("CREATE TABLE cohort AS SELECT * FROM patients")
     net.json(*net.adding("cohort", "SELECT * FROM cohort ORDER BY patient_id"))

@@ -6,7 +6,7 @@ from nbclient import NotebookClient
 
 from tests.tools import ROOT
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(600)]
 
 FORKING = f"""
 import sys
@@ -20,7 +20,6 @@ LAUNCHER.is_enabled = sys.platform == "linux"
 """What tests/conftest.py does for pytest's own process."""
 
 
-@pytest.mark.tier("release")
 @pytest.mark.parametrize(("name", "kind", "plot"), [("notebook", "image/png", ""), ("statistics", "text/html", "<svg")])
 async def test_the_notebook_runs_and_plots(name, kind, plot):
     notebook = nbformat.read(ROOT / "docs" / f"{name}.ipynb", as_version=4)

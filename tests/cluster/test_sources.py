@@ -17,7 +17,7 @@ from typer.testing import CliRunner
 
 from node.cli.main import lepton as application
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(600)]
 
 ORGS = ("east", "north", "south", "west")
 PATIENTS, UNLABELLED = 300, 15
@@ -185,7 +185,6 @@ def mixed(net, postgres_server):
     }
 
 
-@pytest.mark.tier("release")
 def test_a_job_gives_the_same_model_as_clean_files(net, clean, mixed, tools):
     (net.root / "job.json").write_text(json.dumps(JOB))
 
@@ -202,7 +201,6 @@ def test_a_job_gives_the_same_model_as_clean_files(net, clean, mixed, tools):
     assert job["model"] == expected["model"]
 
 
-@pytest.mark.tier("release")
 def test_a_regression_equals_that_of_clean_files_and_an_independent_fit(net, clean, mixed):
     rows = [row for table in TABLES.values() for row in zip(*table.values(), strict=True) if None not in row]
     oracle = LogisticRegression(C=np.inf, solver="newton-cholesky", tol=1e-12).fit(

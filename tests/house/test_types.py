@@ -7,8 +7,9 @@ import pytest
 
 from tests.tools import ROOT
 
+pytestmark = pytest.mark.tier("release")
 
-@pytest.mark.tier("release")
+
 @pytest.mark.timeout(900)
 def test_types_check_on_macos():
     # A cache of its own keeps `scripts/check` quick.

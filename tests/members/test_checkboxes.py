@@ -8,6 +8,8 @@ from tests.tools.sharing import client
 from tests.tools.study_cluster import study_cluster
 from tests.tools.tree_jobs import tree_members
 
+pytestmark = pytest.mark.tier("release")
+
 SPELLINGS = {"m1": ("x", ""), "m2": ("1", "0"), "m3": ("", "")}
 """m3 has no smokers."""
 
@@ -17,7 +19,6 @@ def rows(yes, no):
     return "\n".join(["age,smoker,ill", *lines])
 
 
-@pytest.mark.tier("release")
 @pytest.mark.parametrize("recipe", [LOGISTIC, TREES], ids=["logistic", "trees"])
 async def test_a_job_trains_the_model_of_explicit_values(tmp_path, recipe):
     explicit, models = {"m1": ("true", "false"), "m2": ("true", "false"), "m3": ("false", "false")}, []
@@ -32,7 +33,6 @@ async def test_a_job_trains_the_model_of_explicit_values(tmp_path, recipe):
     assert models[0] == models[1]
 
 
-@pytest.mark.tier("release")
 async def test_a_study_counts_empty_cells_as_no():
     columns = {
         "smoker": {"kind": "categorical", "levels": ("no", "yes"), "checkbox": True},

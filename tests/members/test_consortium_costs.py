@@ -9,10 +9,11 @@ from node.ledger.contracts.training import CHAINED_SUMS_MAX
 from tests.tools import consortium
 from tests.tools.virtual_cores import run_on_virtual_cores
 
+pytestmark = pytest.mark.tier("release")
+
 FRAMES_PER_PEER_MAX = 900 / 19
 
 
-@pytest.mark.tier("release")
 @pytest.mark.parametrize("members", [4, 6])
 def test_a_regression_has_bounded_blocks_and_syncs_and_linear_frames(members):
     spent = run_on_virtual_cores(members, consortium.regression, math.inf)
@@ -23,7 +24,6 @@ def test_a_regression_has_bounded_blocks_and_syncs_and_linear_frames(members):
     assert 0 < spent["frames"] <= FRAMES_PER_PEER_MAX * (members - 1)
 
 
-@pytest.mark.tier("release")
 def test_further_sums_add_one_block_for_each_checkpoint():
     spent = run_on_virtual_cores(3, partial(consortium.long_query, sums=CHAINED_SUMS_MAX), math.inf)
 

@@ -12,7 +12,7 @@ from tests.tools.differential.cases import draw
 from tests.tools.differential.compare import compare
 from tests.tools.differential.observe import as_a_job
 
-DEFAULT_SEEDS = 4
+DEFAULT_SEEDS = 2
 
 
 @pytest.mark.parametrize(

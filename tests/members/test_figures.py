@@ -79,6 +79,7 @@ async def test_a_job_ends_with_its_best_model_and_figures_of_rows_that_nobody_tr
             await backend.remove_model(job, 99)
 
 
+@pytest.mark.tier("release")
 async def test_members_with_too_few_rows_to_tell_figures_judge_the_result_for_themselves():
     async with Cluster(members=2, network="memory") as cluster:
         found = shown(cluster["m1"], await trained(cluster, {"m1": 100, "m2": 100}))

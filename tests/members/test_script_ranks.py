@@ -13,10 +13,9 @@ from tests.members.test_scripts import finished, outputs
 from tests.tools.ddp_script import torchrun, write_ddp_script
 from tests.tools.scripts import new_model, write_data
 
-pytestmark = pytest.mark.usefixtures("forked_programs")
+pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
 
 
-@pytest.mark.tier("release")
 async def test_two_ranks_follow_the_original_script_under_torchrun(tmp_path):
     original, file = write_ddp_script(tmp_path / "original", "range(3)"), tmp_path / "job.toml"
     (data := original.parent / "scans").mkdir()

@@ -15,7 +15,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 from tests.members.test_simulation import network_job, tables
 
-pytestmark = pytest.mark.usefixtures("forked_programs")
+pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
 
 WAIT_S = 120
 JOB = network_job({"kind": "mlp", "hidden": [48, 32]}, aggregation={"secure": "auto", "bits": 16}, rounds=6)
@@ -28,7 +28,6 @@ def parameters(file):
 
 
 # The scales start at max_update, so the first rounds are coarse.
-@pytest.mark.tier("release")
 @pytest.mark.filterwarnings("ignore:.*Rounding to 16 bits:UserWarning")
 async def test_a_job_matches_the_simulator_and_its_continuation_survives_dropouts(tmp_path):
     (file := tmp_path / "job.json").write_text(json.dumps(JOB | {"deadline_ms": 3_000}))

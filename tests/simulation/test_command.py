@@ -95,6 +95,7 @@ def test_faults_of_every_kind_find_room_in_the_shortest_time():
     assert command.main(["--seeds", "20", "--minutes", f"{FAULTY_MS_MIN / 60_000}", "--jobs", "1"]) == 0
 
 
+@pytest.mark.tier("release")
 def test_an_interrupted_campaign_reports_its_progress():
     arguments = ["--seed", "7", "--seeds", "1000", "--minutes", f"{FAULTY_MS_MIN / 60_000}", "--jobs", "2"]
     with subprocess.Popen(

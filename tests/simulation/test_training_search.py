@@ -14,7 +14,7 @@ SECURE = Aggregation(secure=True, max_update_billionths=MAX_UPDATE_BILLIONTHS)
 ROBUST = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3, 4, 7, 8])
+@pytest.mark.parametrize("seed", sample([1, 2, 3, 4, 7, 8], 1, 2, 3))
 def test_jobs_survive_random_faults(seed, tmp_path):
     run(draw(seed), tmp_path)
 

@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.tier("release")
+
 SCRIPT = """\
 import os, pathlib, tempfile
 import torch
@@ -27,7 +29,6 @@ for epoch in lepton.rounds(model, examples=100, default=2, keep=optimizer):
 """
 
 
-@pytest.mark.tier("release")
 def test_each_warning_is_printed_once_for_its_site(tmp_path):
     (tmp_path / "train.py").write_text(SCRIPT)
     for site in ("seeds", "idle", "plain", "other"):

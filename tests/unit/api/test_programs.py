@@ -18,7 +18,7 @@ def build_model(config):
 """
 
 
-@pytest.mark.tier("ci")
+@pytest.mark.tier("release")
 async def test_a_program_that_needs_the_jobs_files_is_pointed_to_job_check(tmp_path):
     (tmp_path / "mine.py").write_text(SOURCE)
     (tmp_path / "data.txt").write_text("unused")

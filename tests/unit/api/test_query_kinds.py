@@ -19,6 +19,8 @@ from node.cli.main import lepton
 from tests.tools.query_examples import EXAMPLES, STUDY, Echo, echo_request, examples_of, recording_server, scope_of
 from tests.tools.remote_user import use_laptop
 
+pytestmark = pytest.mark.tier("ci")
+
 each_example = pytest.mark.parametrize("example", EXAMPLES, ids=lambda example: example.query.kind)
 
 

@@ -23,6 +23,8 @@ from node.cli.main import lepton as cli
 from node.cli.remote.commands import for_remote_user
 from tests.tools.remote_user import use_laptop, web_server, write_certificate
 
+pytestmark = pytest.mark.tier("ci")
+
 HTML = {"Content-Type": "text/html"}
 IDENTITY = {"name": "ana", "org": "north", "roles": ["analyst"], "studies": [], "methods": []}
 QUERY = "ab" * 32
@@ -265,6 +267,7 @@ def test_local_use_does_not_import_the_http_client():
     subprocess.run([sys.executable, "-c", f"import sys, {modules}; sys.exit('httpx2' in sys.modules)"], check=True)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("text", "notes"), [("Run `lepton study\namend`.", 1), ("Run `lepton doctor`.", 0)])
 def test_a_command_in_plain_text_gets_a_note_and_json_has_the_code(text, notes, monkeypatch):
     monkeypatch.setenv("LEPTON_TOKEN", "secret")

@@ -15,6 +15,8 @@ from tests.tools.middleboxes import ConnectProxy, Middlebox, SocksProxy
 from tests.tools.remote_user import use_laptop, web_server, write_certificate, write_chain
 from tests.unit.api.test_remote_connection import IDENTITY, identifies
 
+pytestmark = pytest.mark.tier("ci")
+
 NAME = "lepton.north.test"
 
 

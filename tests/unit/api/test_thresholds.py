@@ -16,6 +16,8 @@ from node.learning.evaluation.thresholds import Threshold
 from tests.tools.forests import random_model_file, tree_recipe
 from tests.tools.tree_jobs import COLUMNS, HEADER, LABELS, tree_rows
 
+pytestmark = pytest.mark.tier("ci")
+
 TRAINING = {"epochs": 1, "batch_rows": 32, "optimiser": "sgd", "learning_rate": 0.1}
 MODELS = {"trees": {"model": {"kind": "trees"}}, "logistic": {"model": {"kind": "logistic"}, "training": TRAINING}}
 

@@ -23,6 +23,8 @@ from node.base.types import (
 )
 from tests.tools.founding import Founding, MemoryChain
 
+pytestmark = pytest.mark.tier("ci")
+
 
 class Colour(enum.IntEnum):
     RED = 1

@@ -8,6 +8,8 @@ from hypothesis import strategies as st
 
 from node.base.documents import read_json, read_object
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_an_object_is_read_as_it_was_written(encoding):

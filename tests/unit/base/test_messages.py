@@ -15,6 +15,8 @@ from node.base.messages import Message, Remedy, as_note, edited, is_warning, wit
 from node.base.sandbox.framing import HEADER_BYTES_MAX, frame_head, read_request
 from tests.tools.message_templates import fields_in, templates
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def absent(column):
     return Message.error("absent", "no {column}: pass {omit}.", column=column, omit=Message.remedy("omit", column))

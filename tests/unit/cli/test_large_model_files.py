@@ -40,6 +40,7 @@ def peak_bytes(call):
         tracemalloc.stop()
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("model", "command", "suffix"),
     [

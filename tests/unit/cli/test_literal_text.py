@@ -12,6 +12,8 @@ from node.app.text.terminal import plain_console, text_column
 from node.cli import basics
 from node.cli.progress import byte_bar
 
+pytestmark = pytest.mark.tier("ci")
+
 TEXTS = ["age:smoking:bmi", "[bold]a[/bold]", "[/b]", "a\\[b]", "ends with \\", "{task} 12 '/a/b' True"]
 
 

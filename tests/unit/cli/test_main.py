@@ -137,6 +137,7 @@ def commands(name, found):
         yield from commands(f"{name} {below}", found.get_command(None, below))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.real_exec
 def test_words_that_a_terminal_sent_in_another_encoding_are_refused_in_one_sentence(tmp_path):
     file = tmp_path / "job.json"
@@ -188,6 +189,7 @@ def test_with_json_an_error_is_a_document_as_well(tmp_path, words):
     assert done.stderr == f"lepton: {json.loads(done.stdout)['error']}\n"
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("words", "code"), [(["--dir", "nobody", "status"], 1), (["chain", "block", "abc"], 2)])
 @pytest.mark.real_exec
 def test_with_json_an_error_that_nobody_reads_any_more_leaves_no_trace(tmp_path, words, code):

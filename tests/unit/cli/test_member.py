@@ -9,6 +9,8 @@ from typer.testing import CliRunner
 from node.cli.main import lepton
 from node.edge.storage import write_atomically
 
+pytestmark = pytest.mark.tier("ci")
+
 RUN = """
 import sys
 import traceback
@@ -29,7 +31,6 @@ except FileError as error:
 """
 
 
-@pytest.mark.tier("ci")
 def test_a_daemon_that_has_its_keys_open_keeps_no_passphrase(tmp_path):
     """It opens the organisation key too, which lies in the same folder."""
     secret, member = tmp_path / "passphrase", tmp_path / "ada"

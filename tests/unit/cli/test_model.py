@@ -11,6 +11,8 @@ from node.api import InvalidArgument
 from node.cli.main import lepton
 from node.learning.evaluation.baseline import train_baseline
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def predicted(model, data, out):
     return CliRunner().invoke(lepton, ["model", "predict", "--model", model, "--data", data, "--json", out])

@@ -21,6 +21,8 @@ from node.learning.trees.matrix import matrix_of
 from tests.tools.forests import LABELS, naive_margins, tree_preprocessing, tree_recipe
 from tests.tools.tree_exports import SHAPES, forest_file, raw_rows, write_rows
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def run(folder, file, command, out, *options):
     (folder / "model.safetensors").write_bytes(file)

@@ -11,6 +11,8 @@ from node.cli.local.practice import Example
 from node.cli.main import lepton
 from node.learning.data.table import read_table
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def practice(*words):
     return CliRunner().invoke(lepton, ["practice", *map(str, words)])

@@ -13,6 +13,8 @@ from node.app.authoring.files.studyfile import read_study_file
 from node.cli.main import lepton
 from tests.tools.private_registry import STUDY, write_registry
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @pytest.fixture
 def study(tmp_path):

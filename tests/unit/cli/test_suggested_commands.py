@@ -11,6 +11,8 @@ import pytest
 import node
 from node.learning.flower.app import NodeConfig, Settings
 
+pytestmark = pytest.mark.tier("ci")
+
 COMMAND = re.compile(r"(\blepton( [\w@=/-]+)* |--[a-z-]+[ =])['\"]?[\w@=/.-]*$")
 FREE_TEXT = re.compile(r"\b(column|level|cohort|label|purpose|unit|key|invite|exposure|reason|value)\b(?!\.data)")
 """Names of values that, unlike ids and the names of members and data sets, may contain any character."""

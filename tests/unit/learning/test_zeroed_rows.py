@@ -14,6 +14,8 @@ from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.model import train
 from tests.unit.learning.training import test_private_persons as private
 
+pytestmark = pytest.mark.tier("ci")
+
 RECIPE = {
     "label": "ill",
     "columns": [{"kind": "numeric", "name": "age", "range": [18, 110]}],

@@ -37,6 +37,8 @@ from node.testing.signing import verify_hash
 from tests.tools.founding import GENESIS_TIME_MS, Founding, MemoryChain
 from tests.tools.study_bench import KEY, SIGNATURE
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS, OTHER = Subject("ada/rows", ""), "bob/notes"
 FIRST = Digest(digest("first"))
 PARTIES = (OrgId("ada"), OrgId("bob"))

@@ -19,6 +19,8 @@ from tests.tools.founding import Founding
 from tests.tools.private_jobs import history_with_future_calls
 from tests.tools.society import Society
 
+pytestmark = pytest.mark.tier("ci")
+
 ORGS = ["ada", "bob", "cid", "dot"]
 RELEASED_HEADS = {
     (1, 0): "4fc1cea14791a2c4",

@@ -22,6 +22,8 @@ from node.testing.signing import verify_hash
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.snapshots import cut
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def whole_tree(state: MemoryState) -> list[tuple[bytes, bytes]]:
     return list(tree_rows(sorted(state.pages.items())))

@@ -26,6 +26,8 @@ from node.ledger.tree import (
     verify_key,
 )
 
+pytestmark = pytest.mark.tier("ci")
+
 KEYS = st.binary(min_size=1, max_size=2)
 VALUES = st.binary(max_size=3)
 

@@ -13,6 +13,8 @@ from node.app.authoring.drafts.job import JobDraftError, draft_from_rows
 from node.tables import file_source, open_rows, parse_read_as
 from node.tables.writing import open_writer
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def notes(path, *read_as, **options):
     return " | ".join(open_rows(file_source(path), read_as=parse_read_as(read_as), **options).notes)

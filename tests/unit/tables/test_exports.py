@@ -17,6 +17,8 @@ from node.tables import TableError, TableSource, file_source, open_rows, parse_r
 from node.tables.parquet_parts import write_as_one_file
 from node.tables.removal import copy_rows
 
+pytestmark = pytest.mark.tier("ci")
+
 TEXT = "age,bmi\n" + "".join(f"{40 + at},{20 + at / 4}\n" for at in range(40))
 QUALTRICS = 'Q1,Q2\nYour age,"Your\nBMI"\n"{""ImportId"":""QID1""}","{""ImportId"":""QID2""}"\n' + TEXT[8:]
 

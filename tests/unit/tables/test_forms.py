@@ -12,6 +12,8 @@ from pyarrow import parquet
 
 from node.tables import TableError, draft_columns, file_source, open_rows, parse_read_as
 
+pytestmark = pytest.mark.tier("ci")
+
 NAMES = ("age", "weight_kg", "income", "city", "visit", "ill")
 ROWS = [
     ("52", "101.9", "7414", "Wien", "2021-11-24", "0"),

@@ -14,6 +14,8 @@ from node.tables.joins import Choice, join, read_side
 from node.tables.retyped_ids import hides_ids
 from node.tables.typed import with_types
 
+pytestmark = pytest.mark.tier("ci")
+
 PERSONS = "id,weight\n1,70\n2,80\n3,90\n,60\n"
 VISITS = "id,day,weight\n2,2024-03-01,81\n1,2024-02-01,71\n2,2024-01-15,82\n9,2024-01-01,50\n1,,72\nNA,2024-01-01,1\n"
 

@@ -23,6 +23,8 @@ from node.tables.workbook import read_workbook
 from tests.tools import oversized
 from tests.tools.oversized import MIB, TABLE, json_keys, merged, patched, text_row, workbook
 
+pytestmark = pytest.mark.tier("ci")
+
 WIDE = text_row(*(f"c{at}" for at in range(4_000)))
 HUGE = struct.pack("<i", 2**31 - 1)
 

@@ -31,6 +31,8 @@ from tests.tools.matching import (
 )
 from tests.unit.learning.data.test_persons import write_stata_floats
 
+pytestmark = pytest.mark.tier("ci")
+
 SEEDS = range(3)
 WIDENED = float(np.float32(-99.9))
 

@@ -13,6 +13,8 @@ import pytest
 from node.tables import TableError, TableSource, column_names, file_source, open_rows, open_writer, parse_read_as
 from node.tables.readstat import parser, table
 
+pytestmark = pytest.mark.tier("ci")
+
 WRITERS = {
     "plain.sav": pyreadstat.write_sav,
     "bytecode.sav": lambda *arguments, **options: pyreadstat.write_sav(*arguments, row_compress=True, **options),

@@ -23,6 +23,8 @@ from node.tables import TableError, file_source, find_person_column, open_rows, 
 from node.tables.redcap import key_columns
 from node.tables.redcap_choices import count_by_choice, is_chosen
 
+pytestmark = pytest.mark.tier("ci")
+
 RAW = "nr,redcap_repeat_instrument,redcap_repeat_instance,age,ill,sbp"
 LABELS = "Record ID,Repeat Instrument,Repeat Instance,age,ill,sbp"
 

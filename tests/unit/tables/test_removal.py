@@ -19,6 +19,8 @@ from node.tables.ids import clean_ids, columns_with, find_persons, read_ids
 from node.tables.readstat.stored import METADATA_KEY
 from node.tables.removal import copy_rows, has_same_rows, vanishing_values
 
+pytestmark = pytest.mark.tier("ci")
+
 BIG = 2**53
 
 

@@ -6,6 +6,8 @@ import pytest
 
 from node.tables import file_source, open_rows, parse_read_as, typed
 
+pytestmark = pytest.mark.tier("ci")
+
 DAYS = ("%Y-%m-%d ", "%Y-%m-%dT", "%Y/%m/%d ", "%d.%m.%Y ", "%d/%m/%Y ", "%d%b%Y:", "%b %d, %Y ")
 CLOCKS = ("%H:%M", "%H:%M:%S", "%H:%M:%S.000", "%I:%M %p", "%I:%M:%S %p")
 TIMES = ((0, 0), (0, 12), (4, 0), (10, 12), (12, 0), (14, 30), (17, 0))

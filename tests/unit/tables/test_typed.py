@@ -9,6 +9,8 @@ import pytest
 
 from node.tables import typed
 
+pytestmark = pytest.mark.tier("ci")
+
 WITHOUT_ZONES = ["unshare", "--map-root-user", "--mount", "sh", "-c", 'mount -t tmpfs none /usr/share/zoneinfo && "$@"']
 DAYS = """
 import pyarrow as pa

@@ -24,6 +24,8 @@ from node.tables import TableError, file_source
 from node.tables.value_labels import is_nonresponse
 from tests.tools.coded_rows import LOGISTIC
 
+pytestmark = pytest.mark.tier("ci")
+
 SEXES = ["male", "female"]
 
 

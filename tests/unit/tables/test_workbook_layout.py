@@ -11,6 +11,8 @@ from node.base.read_hints import cell_choice, layout_warnings
 from node.tables import TableError, file_source, open_rows, parse_read_as
 from tests.tools.workbooks import rewrite, rewrite_equivalently, with_results, write_sheet
 
+pytestmark = pytest.mark.tier("ci")
+
 HEADER = ["patient", "age", "cost"]
 ROWS = [[f"P{at}", 40 + at, 1000.25 + 37 * at] for at in range(12)]
 TOTAL = ["Ergebnis", None, sum(row[2] for row in ROWS)]

@@ -18,6 +18,8 @@ from node.analytics.reports.report import Report, Table
 from node.tables import TableError, file_source, open_rows, open_writer, with_categories, with_output_types
 from node.tables.formulas import escape_formulas, unescape_formula, unescape_formulas
 
+pytestmark = pytest.mark.tier("ci")
+
 FORMULAS = ["=1+1", "@SUM(A1)", "+49 30 123", "-2+3", "-A1", "\uff1d1+1", '=HYPERLINK("a,b")', "'=1+1", "''-5"]
 HARMLESS = ["-5", "-1.5e-07", "+3", "-inf", "--", "'t Hooft", "a=b"]
 TEXT_TYPES = [pa.string(), pa.large_string(), pa.string_view(), pa.dictionary(pa.int32(), pa.string()), pa.binary()]

@@ -31,6 +31,8 @@ from tests.bench.syncs import count_syncs
 from tests.bench.traffic import _messages_per_block, ideal_messages
 from tests.bench.training import round_seconds
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def record(number: int, opened_ms: int) -> TrainingRound:
     return TrainingRound(

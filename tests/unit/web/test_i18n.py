@@ -22,6 +22,8 @@ from node.web.i18n import LANGUAGES, Translations
 from tests.tools import inbox_items
 from tests.tools.message_templates import fields_in, templates
 
+pytestmark = pytest.mark.tier("ci")
+
 PLACE = Path(node.web.__file__).parent
 TEXT_ARGUMENTS = {
     "Need": 0,

@@ -16,6 +16,8 @@ from node.learning.data.advice import missing_options
 from node.tables import SuspectedCode, describe_codes, file_source
 from node.web.remedies import controls_for
 
+pytestmark = pytest.mark.tier("ci")
+
 COLUMNS = [
     *("weight", "Body weight (kg)", "patient's", "体重", "a.b", "<b>", "{0}", "a=b"),
     # These look like a message's own words, punctuation or options.

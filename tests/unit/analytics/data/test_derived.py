@@ -35,6 +35,8 @@ from node.app.authoring.files.studyfile import new_study, read_study_file, study
 from tests.tools.descriptive import run_federated
 from tests.tools.site_tables import levels, plan_of, table
 
+pytestmark = pytest.mark.tier("ci")
+
 R = json.loads(Path(__file__).with_name("derived_reference.json").read_text())
 NUMBER, DATE = {"kind": "numeric"}, {"kind": "numeric", "date": True}
 GUARDED = plan_of(

@@ -12,6 +12,8 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import encode_plan
 from tests.tools.site_tables import NUMERIC, levels, plan_of, table
 
+pytestmark = pytest.mark.tier("ci")
+
 AGES = [30 + row * 7 % 41 for row in range(60)]
 
 

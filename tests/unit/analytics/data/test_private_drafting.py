@@ -14,6 +14,8 @@ from node.app.authoring.files.plan_changes import changes
 from node.app.authoring.files.studyfile import StudyFileError, from_terms, new_study, read_study_file, study_text
 from node.tables import file_source
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def table(folder, last="p0,50,100,a,1"):
     rng = np.random.default_rng(0)

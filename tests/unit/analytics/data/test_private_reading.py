@@ -23,6 +23,8 @@ from node.base.read_hints import DOUBTFUL
 from node.tables import TableError, file_source
 from node.tables.read_as import parse_read_as
 
+pytestmark = pytest.mark.tier("ci")
+
 NAN = np.nan
 NUMBER = {"kind": "numeric", "range": (0, 100)}
 DATE = {"kind": "numeric", "date": True}

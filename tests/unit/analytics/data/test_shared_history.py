@@ -13,6 +13,8 @@ from node.tables import TableError, file_source, open_rows, parse_read_as
 from tests.tools.site_tables import NUMERIC, levels, plan_of, source_of
 from tests.tools.workbooks import write_sheet
 
+pytestmark = pytest.mark.tier("ci")
+
 AGES = range(20, 60)
 VETO = Choices(trim_cohorts=False)
 HEADER = ["id", "age"]

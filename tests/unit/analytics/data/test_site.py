@@ -14,6 +14,8 @@ from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.descriptive import Count, Histogram
 from tests.tools.site_tables import NUMERIC, levels, plan_of, table
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = range(40)
 COLUMNS = {"age": NUMERIC, "bp": NUMERIC, "chol": NUMERIC, "sex": levels("F", "M")}
 SOURCE = table(

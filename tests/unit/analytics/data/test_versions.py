@@ -15,6 +15,8 @@ from node.app.folder.selections import SelectedDataSet
 from node.tables import file_source, find_person_column
 from node.tables.read_as import AUTO_DETECT
 
+pytestmark = pytest.mark.tier("ci")
+
 PLAN = parse_plan(
     {
         "k": 5,

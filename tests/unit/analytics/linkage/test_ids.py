@@ -20,6 +20,8 @@ from node.api.exclusions.filtering import source_of
 from node.ledger.contracts.linkages import IdKind
 from node.tables import ReadAs, file_source, open_rows, parse_read_as
 
+pytestmark = pytest.mark.tier("ci")
+
 TEXT, INTEGER, DATE = IdKind.TEXT, IdKind.INTEGER, IdKind.DATE
 DAY = datetime.date(2020, 4, 13)
 MORNING = datetime.datetime(2020, 4, 13, 8, 30)

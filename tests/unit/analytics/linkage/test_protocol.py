@@ -16,6 +16,8 @@ from node.analytics.linkage.group import FIELD, derive_key, hash_to_points, mult
 from node.analytics.linkage.protocol import Attempt
 from node.ledger.contracts.linkages import Purpose
 
+pytestmark = pytest.mark.tier("ci")
+
 BATCH = 4
 ORDER_8 = bytes.fromhex("e0eb7a7c3b41b8ae1656e3faf19fc46ada098deb9c32b1fd866205165f49b800")
 SHARED, OURS, THEIRS = ([f"{name}-{n}" for n in range(3)] for name in ("shared", "ours", "theirs"))

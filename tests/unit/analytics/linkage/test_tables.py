@@ -4,12 +4,15 @@ import io
 
 import numpy as np
 import pyarrow as pa
+import pytest
 from pyarrow import parquet
 
 from node.analytics.linkage.ids import read_ids
 from node.analytics.linkage.tables import keyed_file, keyed_rows
 from node.ledger.contracts.linkages import IdKind
 from node.tables import ReadAs, file_source
+
+pytestmark = pytest.mark.tier("ci")
 
 ROWS = 30_000
 

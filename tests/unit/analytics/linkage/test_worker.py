@@ -16,6 +16,8 @@ from node.analytics.linkage.messages import BATCH_IDS, MESSAGE_BYTES_MAX
 from node.ledger.contracts.linkages import IdKind, Purpose
 from tests.tools.linkage import exchange, id_table
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @pytest.fixture
 async def workers():

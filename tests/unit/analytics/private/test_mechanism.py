@@ -25,6 +25,8 @@ from node.analytics.sums.state import Answered, Withheld
 from node.analytics.sums.words import WORD_BITS
 from node.base.ml.noise import normal_from_bytes
 
+pytestmark = pytest.mark.tier("ci")
+
 COLUMNS = {
     "x": {"kind": "numeric", "range": (0, 1)},
     "t": {"kind": "numeric", "range": (0, 9)},

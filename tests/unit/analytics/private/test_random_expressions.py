@@ -22,6 +22,8 @@ from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from tests.tools.private_reports import SITES, categorical, numeric
 
+pytestmark = pytest.mark.tier("ci")
+
 COLUMNS = {
     "y": numeric(0, 1),
     "x": numeric(-10, 10),

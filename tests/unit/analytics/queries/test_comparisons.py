@@ -13,6 +13,8 @@ from node.analytics.spec.descriptive import Correlation, Table1
 from node.analytics.sums.state import INCONSISTENT
 from tests.tools.descriptive import UNEVEN_SITES, Study, table_rows, trial, uneven_trial
 
+pytestmark = pytest.mark.tier("ci")
+
 R = json.loads(Path(__file__).with_name("comparisons.json").read_text())
 EXACT = Study(uneven_trial(), UNEVEN_SITES, disclosure="exact")
 A_BY_B = Table1(variables=("a",), by="b", tests=True)

@@ -10,6 +10,8 @@ from node.analytics.queries.distinct_values import SUMS_MAX, VALUES_MAX, pool_va
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Totals
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def pool(groups, values, tamper=lambda totals: totals):
     parts = zip(np.array_split(groups, 4), np.array_split(np.asarray(values, float), 4), strict=True)

@@ -31,6 +31,8 @@ from node.tables.read_as import AUTO_DETECT
 from tests.tools.descriptive import run_federated, table_rows
 from tests.tools.site_tables import NUMERIC, levels, plan_of, table
 
+pytestmark = pytest.mark.tier("ci")
+
 GUARDED = plan_of({"age": NUMERIC | {"cuts": (30.0, 50.0, 58.0)}, "bp": NUMERIC, "sex": levels("F", "M")})
 EXACT = amend(GUARDED, disclosure="exact")
 SITES = {

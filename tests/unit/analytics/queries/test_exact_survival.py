@@ -19,6 +19,8 @@ from node.api.http import shapes as http_shapes
 from node.web.api.replies import _json
 from tests.unit.analytics.queries.regression.tables import Study
 
+pytestmark = pytest.mark.tier("ci")
+
 R = json.loads(Path(__file__).with_name("exact_survival.json").read_text())
 INDEX = np.arange(240)
 DAYS, AGE = 1.0 + INDEX * 37 % 101 + INDEX % 3 * (INDEX * 11 % 29), 40.0 + INDEX * 13 % 41

@@ -14,6 +14,8 @@ from node.analytics.spec.query import Safeguards
 from node.analytics.spec.survival import KaplanMeier
 from tests.tools.descriptive import Study, run_federated
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = np.arange(360)
 QUERIES = {
     "table1": lambda plan: Table1(variables=("x",), by="g"),

@@ -12,6 +12,8 @@ from node.analytics.reports.build import build_report
 from node.analytics.reports.output import as_text, render
 from tests.unit.analytics.queries.test_km import K, R, rows_of, study
 
+pytestmark = pytest.mark.tier("ci")
+
 MERGING = pytest.mark.parametrize(("version", "sites"), [(2, 3), (2, 2), (2, 1), (1, 3), (1, 2)])
 
 

@@ -23,6 +23,8 @@ from node.analytics.sums.frame import Frame
 from node.api.queries import Queries
 from tests.unit.analytics.queries.regression.reference import assert_matches
 
+pytestmark = pytest.mark.tier("ci")
+
 R = json.loads(Path(__file__).with_name("habits.json").read_text())
 INDEX = np.arange(240)
 SITES = ("A", "B", "C")

@@ -18,6 +18,8 @@ from node.analytics.spec.regression import Cox
 from node.analytics.sums.frame import Frame
 from tests.tools.imputation import Study, simulate
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = simulate(1)
 
 

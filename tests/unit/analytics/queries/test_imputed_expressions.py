@@ -11,6 +11,8 @@ from node.analytics.reports.build import build_in_format
 from node.analytics.reports.inputs import read_analysis
 from tests.tools.imputation import Study, simulate, simulate_shape
 
+pytestmark = pytest.mark.tier("ci")
+
 BASE = simulate(1)
 ROWS = BASE | {
     "twin": BASE["x"] * 0 + BASE["helper"],

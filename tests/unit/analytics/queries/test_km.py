@@ -28,6 +28,8 @@ from node.analytics.sums.frame import Frame
 from node.analytics.sums.state import INCONSISTENT, Transcript, Withheld
 from node.analytics.sums.words import FLAG_WORDS
 
+pytestmark = pytest.mark.tier("ci")
+
 R = json.loads(Path(__file__).with_name("survival_reference.json").read_text())
 K = 5
 INDEX = np.arange(240)
@@ -202,7 +204,6 @@ def test_few_censorings_give_the_same_result_whatever_their_number(sites: int) -
     assert "at least 25" in as_text(first)
 
 
-@pytest.mark.tier("ci")
 @given(st.lists(st.tuples(*[st.sampled_from([0, 0, 0, 1, 1, 2, 9])] * 2), min_size=2, max_size=40))
 def test_merging_leaves_no_small_count(cells: list[tuple[int, int]]) -> None:
     events, censored = np.array(cells).T.copy()

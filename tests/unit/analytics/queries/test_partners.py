@@ -8,6 +8,8 @@ from node.analytics.queries.suppression import choose_merged, choose_removed_edg
 from node.analytics.spec.descriptive import Crosstab, Histogram, Table1
 from tests.tools.descriptive import Study, table_rows
 
+pytestmark = pytest.mark.tier("ci")
+
 K = 5
 STRICTER = [{"per_site_rules": True}, {"k": 7}]
 

@@ -17,6 +17,8 @@ from node.analytics.spec.regression import Glm, Variable
 from node.analytics.spec.survival import KaplanMeier
 from node.base.errors import ExplainedError
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = 240
 RANDOM = np.random.default_rng(1)
 X = RANDOM.normal(size=ROWS).round(3)

@@ -24,6 +24,8 @@ from node.api.statistics.query_requests import QueryRequest, columns
 from tests.tools.descriptive import run_federated
 from tests.tools.site_tables import NUMERIC, levels, plan_of, table
 
+pytestmark = pytest.mark.tier("ci")
+
 IDS = NUMERIC | {"identifier": True}
 FACTORS = {"died": levels("0", "1"), "lab": levels(*"ABC"), "ward": levels("a0", "a1", "b0", "b1")}
 GUARDED = plan_of({"id": IDS, "visit": NUMERIC, "days": NUMERIC, "y": NUMERIC, **FACTORS})

@@ -12,6 +12,8 @@ from node.analytics.reports.output import as_text
 from node.analytics.spec.descriptive import Crosstab, Table1
 from tests.tools.descriptive import Study, table_rows, trial
 
+pytestmark = pytest.mark.tier("ci")
+
 R = json.loads(Path(__file__).with_name("descriptive.json").read_text())
 X, X_BY_G = Table1(variables=("x",)), Table1(variables=("x",), by="g")
 
@@ -20,7 +22,6 @@ def numbers(entry):
     return [entry[key] for key in ("n", "mean", "sd", "q1", "median", "q3")]
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("by", "sites", "resolution", "rules"),
     [("arm", 3, 0.01, True), ("sex", [0] * 200 + [1] * 5 + [3] * 35, None, True), ("arm", 1, None, False)],

@@ -9,6 +9,8 @@ import pytest
 from node.analytics.reports.inputs import PAGE_FORMATS
 from tests.tools.report_cases import digest, read_cases, read_digests
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @pytest.mark.parametrize("page_format", PAGE_FORMATS)
 def test_released_output_is_unchanged(page_format):

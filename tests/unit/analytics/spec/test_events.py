@@ -10,6 +10,8 @@ from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.survival import KaplanMeier
 from tests.tools.site_tables import NUMERIC, levels, plan_of, table
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def rows(name, values):
     return {"time": [(7 * row) % 41 + 0.5 for row in range(40)], name: list(values) * 20}

@@ -9,6 +9,8 @@ import pytest
 
 from tests.unit.analytics.private.test_random_expressions import COLUMNS, generated
 
+pytestmark = pytest.mark.tier("ci")
+
 DESCRIBE = """
 import json, sys
 if sys.argv[1:]:

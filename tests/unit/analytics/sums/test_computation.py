@@ -26,6 +26,8 @@ from node.analytics.sums.state import INCONSISTENT, Answered, Withheld, decode_s
 from node.analytics.sums.words import FLAG_WORDS, decode_flags
 from tests.tools.descriptive import Study, run_federated, trial
 
+pytestmark = pytest.mark.tier("ci")
+
 PLAN = Plan(columns={"x": NumericColumn()}, cohorts={"all": Cohort(), "old": Cohort(where=("x > 90",))})
 COUNT = Analysis(PLAN, Count(), ("a", "b", "c"))
 QUERIES = [
@@ -229,7 +231,6 @@ def test_another_total_for_the_same_sum_replays_the_procedure():
     [*QUERIES, Glm(response=Variable(column="sex"), terms=((Variable(column="age"),),), family="binomial")],
     ids=lambda query: query.kind,
 )
-@pytest.mark.tier("ci")
 def test_a_continued_procedure_gives_the_states_of_a_replayed_one(query):
     study = Study(trial(), cuts=range(30, 80, 5))
     run = study.run(query)
@@ -300,7 +301,6 @@ def test_a_site_reacts_to_a_total_below_its_count_only_if_the_other_owner_knows_
 @pytest.mark.parametrize("sites", [2, 3])
 @pytest.mark.parametrize("query", QUERIES, ids=lambda query: query.kind)
 @pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 30), marks=pytest.mark.tier("release"))])
-@pytest.mark.tier("ci")
 def test_false_sums_end_in_an_outcome_that_prints(query, sites, seeds):
     study = Study(trial(120), sites, resolution=0.25, cuts=range(30, 80, 5))
     for seed in seeds:
@@ -316,7 +316,6 @@ def test_false_sums_end_in_an_outcome_that_prints(query, sites, seeds):
         assert isinstance(outcome, Withheld) or as_text(build_report(outcome.result, study.analysis(query)))
 
 
-@pytest.mark.tier("ci")
 def test_states_are_parsed_strictly():
     study = Study(trial())
     computation, files = computation_for(study.analysis(QUERIES[0])), study.run(QUERIES[0]).files
@@ -340,7 +339,6 @@ def test_states_are_parsed_strictly():
             computation.open(damaged)
 
 
-@pytest.mark.tier("ci")
 def test_states_have_their_golden_digest():
     assert digest_of_states() == GOLDEN
 

@@ -14,6 +14,8 @@ from node.cli.basics import CommandError
 from node.cli.main import lepton as command
 from tests.tools.workbooks import write_sheet
 
+pytestmark = pytest.mark.tier("ci")
+
 TERMS = 'name = "a"\npurpose = "tests"\nexpires = 2099-01-01\n'
 COLUMNS = '[columns.x]\nresolution = 0.001\n[columns.y]\n[columns.arm]\nlevels = ["control", "drug"]\n[columns.dose]\n'
 

@@ -30,6 +30,8 @@ from node.ledger.genesis import genesis_writes
 from node.ledger.verification import verify_chain
 from tests.tools.founding import Founding, MemoryChain
 
+pytestmark = pytest.mark.tier("ci")
+
 BLOCKS = 9
 
 
@@ -154,7 +156,6 @@ def test_a_folder_with_a_chain_takes_none_and_a_file_is_not_overwritten(member: 
         backup.export_chain(member.folder, member.genesis, file, lambda done, of: None)
 
 
-@pytest.mark.tier("ci")
 def test_every_changed_or_missing_byte_of_a_backup_is_refused_and_leaves_no_chain(member: Member) -> None:
     whole = member.export().read_bytes()
     file = member.folder.root.with_name("changed.chain")
@@ -239,7 +240,6 @@ def test_who_is_behind_can_follow_though_all_have_pruned(tmp_path: Path) -> None
     assert SnapshotFiles(member.folder.snapshots).heights() == first  # It serves as long as it reaches the blocks.
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("change", "height"),
     [

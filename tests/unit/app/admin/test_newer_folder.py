@@ -19,6 +19,8 @@ from node.edge.storage.reader import SCHEMA
 from node.ledger import protocol
 from tests.tools import ROOT
 
+pytestmark = pytest.mark.tier("ci")
+
 NEWER = "needs a newer release of Lepton"
 
 
@@ -112,7 +114,6 @@ def error_of(folder, *words):
     return str(result.exception).replace(str(folder), "")
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("upgrade", [*MARKED_FILES, unmarked_files])
 def test_commands_report_a_newer_release_and_change_nothing(folder, upgrade):
     upgrade(folder)

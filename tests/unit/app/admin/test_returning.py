@@ -17,6 +17,8 @@ from node.ledger.refounding.successor import derive_successor
 from tests.tools.stopped_network import StoppedNetwork
 from tests.tools.study_bench import KEY, SIGNATURE
 
+pytestmark = pytest.mark.tier("ci")
+
 TRIO, FOUNDERS, DATA = ("ada", "bob", "cid"), ("ada", "bob"), "cid/rows"
 TERMS = agreements.Terms("pact", ("ada", "cid"), (DATA,), ("tests",), (Operation.DOWNLOAD,), 1 << 41, "")
 

@@ -25,6 +25,8 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from tests.tools.stopped_network import StoppedNetwork
 
+pytestmark = pytest.mark.tier("ci")
+
 TRIO = ("ada", "bob", "cid")
 JUMP_MS = 4_000 * DAY_MS
 AMOUNT = resources.Amount(1, 1)

@@ -24,6 +24,8 @@ from node.ledger.contracts.training import JobState
 from tests.tools.remote_user import write_certificate
 from tests.tools.tracking import RECIPE, FakeMlflow, job_view, read_events
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def losses(*steps):
     return [Point("loss", step, step / 4, 1_000 + step) for step in steps]
@@ -81,7 +83,6 @@ def test_history_limits_the_number_of_names(history):
     assert stored(history)[-1:] == losses(3)
 
 
-@pytest.mark.tier("ci")
 def test_tensorboard_shows_the_metrics_next_to_the_programs_own(history, outputs):
     from torch.utils.tensorboard import SummaryWriter
 
@@ -95,7 +96,6 @@ def test_tensorboard_shows_the_metrics_next_to_the_programs_own(history, outputs
     assert read_events(outputs.path) == {"runs": {"own": [(7, 0.5)]}, "lepton-metrics": pairs(1, 2) | extreme}
 
 
-@pytest.mark.tier("ci")
 def test_running_tensorboard_sees_each_point_once_across_restarts(history, outputs):
     from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
@@ -145,7 +145,6 @@ def test_event_file_is_never_a_link_or_a_pipe(history, outputs, tmp_path, trap):
     assert secret.read_text() == "secret"
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("lost", range(10))
 def test_lost_reply_causes_no_duplicate(server, history, lost):
     History(history).extend(losses(*range(3, 1_100)))

@@ -32,6 +32,8 @@ from node.testing.signing import verify_hash
 from tests.tools.founding import Founding
 from tests.tools.model_cards import ORGS, OWN, RECIPE, Story, eventful_job, model_file, private_job
 
+pytestmark = pytest.mark.tier("ci")
+
 CARDS = Path(__file__).with_name("cards")
 RELEASED = Path(__file__).parents[3] / "cluster" / "released"
 PROOF = re.compile(r'(?<=data-format="1">)[^<]*')

@@ -28,6 +28,8 @@ from tests.tools.founding import Founding
 from tests.tools.report_cases import read_cases
 from tests.tools.result_pages import ANALYST, OWNERS, RECORDED, UNUSUAL_PLAN, StudyStory, final_state
 
+pytestmark = pytest.mark.tier("ci")
+
 PAGES = sorted(RECORDED.glob("*/*.html"))
 PROOF = re.compile(r'(?<=data-format="\d">)[^<]*')
 QUERY = KaplanMeier(time="days", event="died", by="sex")
@@ -212,7 +214,6 @@ def test_a_page_is_not_rendered_from_a_query_with_an_unknown_field():
         read_analysis({"columns": {}, "cohorts": {"all": {}}}, {"kind": "count", "weights": "age"})
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("factor", [1 - 1e-13, 1 + 1e-13])
 def test_pages_verify_with_other_last_digits_from_the_math_libraries(monkeypatch, factor):
     def perturbed(function):

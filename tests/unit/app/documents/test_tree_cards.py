@@ -24,6 +24,8 @@ from tests.tools.forests import COLUMNS, random_model_file, tree_recipe
 from tests.tools.model_cards import ORGS, OWN, Story, tree_job
 from tests.unit.app.documents.test_modelcard import CARDS, Page
 
+pytestmark = pytest.mark.tier("ci")
+
 MODEL = random_model_file(recipe=tree_recipe(held_out=True, model={"kind": "trees", "max_depth": 4}))
 
 
@@ -103,7 +105,6 @@ def test_a_card_without_the_model_file_has_no_importances(story, verify):
     assert verify(card, MODEL).model_checked
 
 
-@pytest.mark.tier("ci")
 def test_the_proof_has_the_same_keys_after_many_sums(card):
     assert len(embedded_in(tree_job(MODEL, sums=12).card()).excerpt.entries) == len(embedded_in(card).excerpt.entries)
 

@@ -20,6 +20,8 @@ from node.edge.storage import KeyName, held_key
 from node.edge.vault import open_source
 from node.tables import TableSource, as_text, file_source, open_rows
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = "age,ill\n61,1\n"
 
 

@@ -22,6 +22,8 @@ from node.learning.training.local import train_rounds
 from node.learning.trees.boosting import sums_max
 from node.ledger.protocol import LATEST
 
+pytestmark = pytest.mark.tier("ci")
+
 RECORDING = """
 from torch import nn
 

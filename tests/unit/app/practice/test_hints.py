@@ -12,6 +12,8 @@ from node.app.practice.processes import ClusterError
 from node.learning.data.table import read_table
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def scenario_in(folder, north, south=None, **recipe):
     folder.mkdir()

@@ -28,6 +28,8 @@ from node.base.work import WorkProgram
 from node.learning.evaluation.baseline import train_baseline
 from node.tables import file_source, open_rows, with_types
 
+pytestmark = pytest.mark.tier("ci")
+
 HEART = Path(__file__).parents[4] / "node/app/practice/scenarios/heart"
 HOSPITALS = [HEART / f"{name}.csv" for name in ("cleveland", "budapest", "long_beach", "zurich_basel")]
 

@@ -19,6 +19,8 @@ from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE
 from node.ledger.contracts.tasks import Source
 from node.ledger.memory import MemoryState
 
+pytestmark = pytest.mark.tier("ci")
+
 SOURCE = "import torch\n\n\ndef build_model(config):\n    return torch.nn.Linear(config['inputs'], 1)  # '''\u202e\n"
 UNLABELLED = """import torch
 

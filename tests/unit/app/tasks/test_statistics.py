@@ -13,6 +13,8 @@ from hypothesis import strategies as st
 
 from node.app.tasks.builtin import statistics
 
+pytestmark = pytest.mark.tier("ci")
+
 STEPS = range(200)
 
 

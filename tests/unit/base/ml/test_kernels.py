@@ -16,6 +16,8 @@ from node.base.ml.kernels import checked, numpy_loops
 from node.base.ml.kernels.selection import Selection, select
 from tests.tools.kernels import CAN_BUILD, ROOT, build, calls, differences, load
 
+pytestmark = pytest.mark.tier("ci")
+
 NO_COMPILER = "needs gcc and Python's headers"
 LOOPS = [name for name, _ in calls(0)]
 

@@ -18,6 +18,8 @@ from node.base.sandbox.environments import ENVIRONMENT_VARIABLE, Environment, Un
 from node.base.sandbox.requirements import RequirementError
 from tests.tools.environments import create_environment
 
+pytestmark = pytest.mark.tier("ci")
+
 PROBE = """
 import importlib.util, psutil, rich, lepton
 from importlib.metadata import version

@@ -26,6 +26,8 @@ from tests.tools.chained_sums.bugs import BUGS
 from tests.tools.chained_sums.network import Member, Network
 from tests.tools.training_search.oracles import Violation
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @dataclass(eq=False)
 class Recorded(Member):

@@ -57,6 +57,7 @@ def test_the_result_is_the_mean_and_variance_of_all_rows_at_any_scale(exponent, 
     np.testing.assert_allclose(variances, np.concatenate(tables).var(0), rtol=1e-3)
 
 
+@pytest.mark.tier("release")
 def test_weights_are_averaged_as_before_and_statistics_do_not_move_their_scale():
     channels = BLOCK_VALUES
     members = [model(np.full(channels, 1e6), np.ones(channels), weight=0.25)] * 3

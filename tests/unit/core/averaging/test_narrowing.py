@@ -18,6 +18,8 @@ from node.ledger.contracts.training import Aggregation
 from tests.tools.averaging import SEED, reduced
 from tests.tools.secure_round import Participants, secret
 
+pytestmark = pytest.mark.tier("ci")
+
 SIZE = 1 << 14
 EXPONENT = 2
 LAYOUT = Layout(SIZE, aggregation=Aggregation(secure=True, bits=16, max_update_billionths=4 * 10**9))

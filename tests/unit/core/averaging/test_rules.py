@@ -10,6 +10,8 @@ from node.core.averaging.sum.reduction import trimmed_sum
 from node.ledger.contracts.training import Aggregation, Rule
 from tests.tools.averaging import SEED, applied, averaged, encode_update, reduced, values_of
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def noise(seed, size):
     return np.random.default_rng(seed).uniform(-1, 1, size).astype(np.float32)

@@ -15,6 +15,8 @@ from tests.tools.chained_sums.bugs import SEALED_BUGS
 from tests.tools.chained_sums.network import Member, Network
 from tests.tools.training_search.oracles import Violation
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def network_with(kind=Member, size=3, **options):
     """The last member is of that kind."""

@@ -14,6 +14,8 @@ from node.learning.spec.server_optimizers import OptimizerState, term_of
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
 from tests.tools.averaging import SEED, encode_update, reduced
 
+pytestmark = pytest.mark.tier("ci")
+
 SIZE = 10_007
 OPTIMIZERS = {"sgd": {"momentum": 0.9, "nesterov": True}, "adam": {"bias_correction": True}, "yogi": {}, "adagrad": {}}
 

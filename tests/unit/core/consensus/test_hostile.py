@@ -23,6 +23,8 @@ from node.base.types import (
 from node.core import consensus
 from tests.tools.council import START, Council, Forge
 
+pytestmark = pytest.mark.tier("ci")
+
 BAD = Signature(bytes(64))
 
 

@@ -7,6 +7,8 @@ from node.ledger.certificates import verify_certificate
 from node.testing.signing import verify_hash
 from tests.tools.council import Forge
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @pytest.mark.parametrize("n", range(1, 201))
 def test_two_quorums_share_more_than_f_members_and_the_honest_reach_one(n):

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -26,6 +27,8 @@ from node.ledger.errors import Unacceptable
 from node.testing.signing import verify_hash
 from tests.tools.founding import GENESIS_TIME_MS, Founding, MemoryChain
 from tests.tools.society import Society
+
+pytestmark = pytest.mark.tier("ci")
 
 NOW = Instant(mono_ms=50, wall_ms=GENESIS_TIME_MS)
 BOB = OrgId("bob")

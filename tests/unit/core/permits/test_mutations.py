@@ -6,6 +6,8 @@ from node.core.permits import egress, gate, journal
 from tests.tools.mutation import mutants
 from tests.unit.core.permits import test_egress, test_gate, test_journal
 
+pytestmark = pytest.mark.tier("ci")
+
 MODULES = (test_egress, test_gate, test_journal)
 CASES = [case for module in MODULES for name, case in vars(module).items() if name[:5] == "test_"]
 EQUIVALENT = {

@@ -12,6 +12,8 @@ from node.ledger.contracts.tasks import TASKS, Propose, RangeId, Report, Take, V
 from node.testing.contract_bench import ContractBench
 from tests.tools.lending import Village
 
+pytestmark = pytest.mark.tier("ci")
+
 ADA, BOB, CID = OrgId("ada"), OrgId("bob"), OrgId("cid")
 RESULT = Digest(digest("result"))
 HOUR_MS = 3_600_000

@@ -12,6 +12,8 @@ from node.base.work import OUTPUT_CHARACTERS_MAX, Resources, WorkProgram, WorkRa
 from node.edge.compute.local import LocalEngine
 from node.edge.compute.values import from_json, to_extended_json, to_json
 
+pytestmark = pytest.mark.tier("ci")
+
 DRAWS = """
 import random
 {above}
@@ -84,7 +86,6 @@ async def test_an_invalid_file_name_is_quoted_only_in_the_failures_details(tmp_p
     assert without_details(result.failure) == "The program must rename a file in `out`"
 
 
-@pytest.mark.tier("ci")
 async def test_an_item_draws_the_same_numbers_in_any_process_and_other_ones_than_its_neighbours():
     draws = "[random.random(), np.random.rand(), np.random.default_rng().random(), torch.rand(1).item()]"
     early = DRAWS.format(above="import numpy as np, torch", inside="", draws=draws)

@@ -7,9 +7,13 @@ import sqlite3
 from contextlib import closing
 from decimal import Decimal
 
+import pytest
+
 from node.edge.databases import Database
 from tests.tools import ROOT
 from tests.tools.query_results import database_of, table_of
+
+pytestmark = pytest.mark.tier("ci")
 
 (QUERY,) = re.findall(r"```sql\n(WITH .*?)```", (ROOT / "docs/databases.md").read_text(), re.DOTALL)
 HYPERTENSION, INFARCTION, DIABETES, SYSTOLIC, WEIGHT = 320128, 4329847, 201826, 3004249, 3025315

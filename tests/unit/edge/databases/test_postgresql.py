@@ -18,6 +18,8 @@ from node.edge.databases.snapshot import take_snapshot
 from tests.tools.postgres import USER
 from tests.tools.query_results import database_of, snapshot_of, table_of
 
+pytestmark = pytest.mark.tier("ci")
+
 TYPED = r"""
 SELECT * FROM (VALUES
     (9223372036854775807, 1::int2, true, 12345678901234.5678::numeric(18, 4), 1 / 3.0, 0.1::float8 + 0.2::float8,

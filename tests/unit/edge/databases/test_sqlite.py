@@ -19,6 +19,8 @@ from node.edge.databases.connection import connect
 from node.edge.databases.snapshot import take_snapshot
 from tests.tools.query_results import snapshot_of, table_of
 
+pytestmark = pytest.mark.tier("ci")
+
 NULLS = 5_000
 DAY = datetime.date(2024, 2, 29)
 NOON = datetime.datetime(2024, 2, 29, 12, 0, 0, 5)

@@ -13,6 +13,8 @@ from node.edge.storage.direct import BLOCK_BYTES
 from node.edge.storage.files import PRIVATE_MODE, write_parts_atomically
 from tests.tools import ROOT
 
+pytestmark = pytest.mark.tier("ci")
+
 ON_MOUNT = """
 import errno, os, random, sys
 from pathlib import Path

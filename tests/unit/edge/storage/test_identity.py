@@ -23,6 +23,8 @@ from node.edge.storage.genesis import (
 from node.edge.storage.identity import check_certificate, make_tls_secret, read_card, sign_card, write_card
 from node.edge.storage.sealed import FileSealer
 
+pytestmark = pytest.mark.tier("ci")
+
 A, B, C = (Ed25519Signer(bytes([number]) * 32) for number in (1, 2, 3))
 
 

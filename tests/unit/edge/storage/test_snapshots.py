@@ -26,6 +26,8 @@ from tests.tools.founding import Founding, MemoryChain
 from tests.tools.power.journal import Journal, Rename, SyncFolder, Unlink
 from tests.tools.power.recorder import RecordingFiles
 
+pytestmark = pytest.mark.tier("ci")
+
 BLOCKS = 6
 
 
@@ -92,7 +94,6 @@ CROWDED = (0, 4925, 41387, 83785, 163899, 163961, 230751, 267705, 270958, 328125
 """The hashes of these names agree in sixteen bits."""
 
 
-@pytest.mark.tier("ci")
 async def test_names_that_one_member_chose_to_fall_into_one_part_keep_nobody_from_a_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,6 +27,8 @@ from node.ledger.verification import verify_chain
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding, MemoryChain
 
+pytestmark = pytest.mark.tier("ci")
+
 BLOCKS = 5
 
 
@@ -315,7 +317,6 @@ def _flips(length: int) -> Iterator[int]:
     yield from sorted({*range(0, length, max(1, length // 40)), length - 1})
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("column", ["digest", "block", "certificate"])
 @pytest.mark.parametrize("height", [1, 3, BLOCKS])
 def test_any_flipped_byte_of_a_block_is_named_by_height(

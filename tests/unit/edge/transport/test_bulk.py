@@ -16,6 +16,8 @@ from node.edge.transport.limits import (
     WINDOW_BYTES,
 )
 
+pytestmark = pytest.mark.tier("ci")
+
 A, B = OrgId("a"), OrgId("b")
 MIB = 1 << 20
 

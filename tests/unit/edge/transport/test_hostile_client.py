@@ -30,6 +30,8 @@ from node.edge.transport.limits import (
 from node.edge.transport.report import Purpose, RefusalKind
 from tests.tools.hostile import HostileClient
 
+pytestmark = pytest.mark.tier("ci")
+
 CHUNK_BYTES = 64 << 10
 TAKING_THE_LOCK = "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'r+b'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
 
@@ -278,7 +280,6 @@ async def test_strangers_at_the_join_port_cost_no_member_its_link(parties):
     assert victim.heard.links == [(linked.org, True)]
 
 
-@pytest.mark.tier("ci")
 async def test_a_member_holds_no_connections_that_it_does_not_use(parties):
     """Through its handshake, and answering every ping: enough of them would keep out who has to dial in."""
     victim, honest, hostile = await three(parties)

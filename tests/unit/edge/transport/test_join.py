@@ -18,6 +18,8 @@ from node.edge.transport.join import CARD_BYTES_MAX, EACH
 from node.edge.transport.limits import CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_MS, UNAUTHENTICATED_PER_NETWORK_MAX
 from node.edge.transport.strangers import parse_address
 
+pytestmark = pytest.mark.tier("ci")
+
 CHAIN = bytes(32)
 
 

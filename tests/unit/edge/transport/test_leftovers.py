@@ -11,6 +11,8 @@ import pytest
 
 from node.base.types import OrgId
 
+pytestmark = pytest.mark.tier("ci")
+
 A, B = OrgId("a"), OrgId("b")
 ROUNDS = 3
 PATIENCE_S = 20
@@ -59,7 +61,6 @@ def failed_to_dial(party) -> bool:
     return any(words in (link(party).failure or "") for words in ("failed to connect", "cannot connect to"))
 
 
-@pytest.mark.tier("ci")
 async def test_a_peer_that_goes_and_comes_back_leaves_no_channel_call_or_socket(parties):
     a, b = await parties.start("a"), await parties.start("b")
     port = b.transport.bound_port
@@ -83,7 +84,6 @@ async def test_a_peer_that_goes_and_comes_back_leaves_no_channel_call_or_socket(
         assert await come_up(b) == ONE_WAY
 
 
-@pytest.mark.tier("ci")
 async def test_links_that_were_ended_on_our_side_leave_nothing(parties):
     a, b = await parties.network("a", "b")
     ports = (a.transport.bound_port, b.transport.bound_port)

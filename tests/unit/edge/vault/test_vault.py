@@ -38,6 +38,8 @@ from node.edge.vault.records import Received
 from node.edge.vault.sources import IMAGES, KINDS, SourceFile
 from node.ledger.contracts import sharing
 
+pytestmark = pytest.mark.tier("ci")
+
 KEY = X25519PrivateKey.from_private_bytes(bytes(range(32)))
 WORDS = {"label": "Rows", "purpose": "tests", "now_ms": 1_000}
 
@@ -192,7 +194,6 @@ def test_a_large_file_of_which_no_row_fits_is_refused_without_having_all_of_it_i
         tracemalloc.stop()
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("name", ["a.npz", "a.parquet"])
 def test_a_damaged_file_is_refused_unless_its_content_is_intact(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
@@ -353,7 +354,6 @@ def test_an_interrupted_adding_leaves_no_version_and_is_swept(tmp_path: Path) ->
     assert len(chunk_files(vault)) == len(version.digests)
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("place", [None, "elsewhere"])
 def test_an_adding_that_is_interrupted_at_its_very_end_keeps_what_its_record_names(
     tmp_path: Path, place: str | None

@@ -23,6 +23,8 @@ from node.ledger.contracts.tasks import RangeId, Report, Source, Stop, Take, Ver
 from tests.tools.task_members import HOUR_MS, SOME, Echo, TaskMembers
 from tests.tools.task_search import Machine, World, clock_running, value_of
 
+pytestmark = pytest.mark.tier("ci")
+
 ADA = OrgId("ada")
 LONG_MS = 1_000 * HOUR_MS
 THREE = {"version": 2, "attempts": 3}

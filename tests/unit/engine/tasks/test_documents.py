@@ -8,6 +8,8 @@ import pytest
 from node.base.work import VALUE_BYTES_MAX
 from node.engine.tasks.documents import DOCUMENT_BYTES_MAX, DocumentError, Inputs, read_inputs, read_results, same
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @pytest.mark.parametrize(
     ("one", "other", "is_same"),
@@ -73,7 +75,6 @@ HEAD = b'{"name":"p","source":"",'
 KEYS = b"".join(b'"%d":0,' % number for number in range(40_000))
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("read", "start", "repeated", "end", "size", "mebibytes_max"),
     [

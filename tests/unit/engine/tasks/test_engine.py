@@ -18,6 +18,8 @@ from node.ledger.contracts.sharing import SHARING, Authorize, Register
 from node.ledger.contracts.tasks import Propose, RangeId, Report, Source, Stop, Take, Verdict, Verify
 from tests.tools.task_members import HOUR_MS, NEEDS, SOME, Echo
 
+pytestmark = pytest.mark.tier("ci")
+
 MARKER = b"Ann Smith,1961"
 
 
@@ -148,7 +150,6 @@ def combine(results, config):
     assert len(set(end["value"].values())) == 3
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     "source",
     [

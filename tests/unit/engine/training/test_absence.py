@@ -290,6 +290,7 @@ async def test_a_member_that_is_behind_waits_for_the_next_block_but_not_for_ever
         assert world.record(1).candidates == tuple(world.orgs)
 
 
+@pytest.mark.tier("release")
 async def test_many_training_rounds_with_members_that_come_and_go(tmp_path):
     order = random.Random(1)
     async with TrainingWorld(tmp_path, 4, rounds=20, length=500) as world:

@@ -14,7 +14,7 @@ from tests.tools.exact_sum import MAGNITUDE_MAX, NAME, ExactSum
 from tests.tools.secure_world import ROWS, secure_world
 from tests.tools.training import TrainingWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 COUNT = 300
 RECIPE = json.dumps({"algorithm": NAME, "count": COUNT}).encode()

@@ -18,7 +18,7 @@ from tests.tools.large_models import STALE, as_large_model
 from tests.tools.pooled_world import SECURE, PooledWorld
 from tests.tools.training import TrainingWorld, open_model
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 LENGTH = 30_001
 PLAIN = Aggregation(bits=24)

@@ -26,7 +26,7 @@ from node.engine.training.sums_log import SumsLog
 from tests.tools.tree_jobs import TreeWorld
 from tests.unit.engine.training.test_chained import LONG, assert_centralized, contributions, reaching
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 MIB = 1 << 20
 

@@ -23,7 +23,7 @@ from node.ledger.contracts.training.options import JobOptions, ProposeJob, named
 from tests.tools.entropy import SeededEntropy
 from tests.tools.training import FakeLearner, TrainingWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 PROTOCOL = 4
 """The latest that a release has. From version 5, these unequal sites get fine weights."""

@@ -14,7 +14,7 @@ from node.engine.training.secure.pieces import SharesRequest
 from node.ledger.contracts.training import Aggregation, Phase
 from tests.tools.training import TrainingWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 STRICT = OrgId("m0")
 SECURE = Aggregation(secure=True, max_update_billionths=4 * 10**9)

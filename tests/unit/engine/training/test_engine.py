@@ -23,7 +23,7 @@ from tests.tools.averaging import SEED, encode_update, reduced, result_of, sums_
 from tests.tools.training import TrainingWorld, open_model
 from tests.tools.variants import sample
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 def parameters_of(world, file):

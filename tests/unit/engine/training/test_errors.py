@@ -9,7 +9,7 @@ from node.core.averaging import AveragingRound
 from node.ledger.contracts.training import JobState
 from tests.tools.training import TrainingWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 def break_for(job_id, target, name, monkeypatch):
@@ -31,7 +31,6 @@ async def run_another_job(world):
     assert world.record(2).candidates == tuple(world.orgs)
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("part", "method"),
     [("learner", "statistics"), ("learner", "prepare"), ("learner", "train"), ("rows", "path"), ("rows", "why_not")],

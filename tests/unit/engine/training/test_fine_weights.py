@@ -22,6 +22,8 @@ from node.testing.contract_bench import ContractBench
 from tests.tools.secure_round import secret
 from tests.tools.training import VectorFedAvg
 
+pytestmark = pytest.mark.tier("ci")
+
 SECURE = Aggregation(secure=True, max_update_billionths=4 * 10**9)
 AGGREGATIONS = {
     "plain": Aggregation(),
@@ -109,6 +111,7 @@ def rows_of(job):
     return np.array([approval.rows for approval in job.approvals], np.float64)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", AGGREGATIONS)
 @pytest.mark.parametrize("absent", [0, 1], ids=["all", "dropout"])
 async def test_each_members_share_of_the_model_is_its_share_of_the_rows(job, name, absent):

@@ -25,7 +25,7 @@ from tests.tools.training import TrainingWorld
 from tests.tools.tree_jobs import HEADER, InlineLearner, tree_rows
 from tests.unit.engine.training.test_chained import assert_centralized, chained, contributions, failure, reaching
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 def replaced(world, old, new):

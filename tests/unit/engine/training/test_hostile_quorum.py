@@ -27,7 +27,7 @@ from node.ledger.contracts.training import Aggregation, JobState, Rule
 from tests.tools.training import WAIT_S, FakeLearner, TrainingWorld
 from tests.tools.variants import in_release, sample
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 HONEST = "m3"
 SHA256 = "a" * 64
@@ -295,7 +295,7 @@ def test_sums_that_were_not_approved_are_detected():
         require_approved(canonical_json(SCRIPT), preprocessing_for(changed(SCRIPT, "model.sums")))
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", sample(KINDS, *list(KINDS)[::3]))
 async def test_the_approved_model_is_trained(tmp_path, kind):
     actions, status = await run_job(tmp_path, kind, preprocessing_for(KINDS[kind][0]))
 
@@ -322,7 +322,6 @@ async def test_a_model_with_another_recipe_is_rejected(tmp_path, kind, paths):
             assert f"differs from the approved one in: {path.partition('.')[0]}." in status
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("kind", sample(KINDS, "plain", "private", "continued", "program"))
 async def test_a_model_with_another_preprocessing_is_rejected(tmp_path, kind):
     for name in PREPROCESSING_CHANGES:

@@ -11,7 +11,7 @@ from node.ledger.contracts.training import Aggregation, LeafHash, Phase
 from tests.tools.averaging import update_of, values_of
 from tests.tools.training import TrainingWorld, VectorFedAvg, open_model
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 async def hashes_of_commitment(world, number):

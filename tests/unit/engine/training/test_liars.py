@@ -12,7 +12,7 @@ from node.engine.training.requests import LeavesRequest
 from node.ledger.contracts.training import CommitFrom, JobState, Late, Phase, Prepared, Reduced
 from tests.tools.training import TrainingWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 async def test_relayed_leaves_cannot_be_read_by_who_carries_them(tmp_path):

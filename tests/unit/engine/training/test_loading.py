@@ -12,7 +12,7 @@ from node.ledger.contracts.training import JobState, awaited
 from tests.tools.training import TrainingWorld
 from tests.tools.variants import in_release
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 MISSING = "train.csv cannot be read: No such file or directory."
 SLOW_S = STEP_MS_MAX / 1000 + 15
@@ -29,7 +29,7 @@ def contributes(org):
     return lambda job: job.training_round > 0 and org in job.current.candidates
 
 
-@pytest.mark.tier("ci")
+@pytest.mark.tier("release")
 async def test_a_member_rejoins_when_its_data_file_is_back(tmp_path):
     async with paced(tmp_path) as world:
         member = world.members["m3"]
@@ -63,7 +63,6 @@ async def test_a_job_that_would_fail_without_a_missing_file_waits_for_it(tmp_pat
         await world.finished()
 
 
-@pytest.mark.tier("ci")
 async def test_a_job_does_not_wait_for_a_missing_file_forever(tmp_path):
     async with paced(tmp_path, 2) as world:
         world.members["m1"].rows.error = MISSING
@@ -72,7 +71,7 @@ async def test_a_job_does_not_wait_for_a_missing_file_forever(tmp_path):
         assert world.job.state is JobState.FAILED
 
 
-@pytest.mark.tier("ci")
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("is_restart", "uses_cpu"), [(False, True), (True, False), in_release(False, False), in_release(True, True)]
 )
@@ -108,7 +107,6 @@ async def test_a_job_that_would_fail_without_slow_members_waits_for_them(tmp_pat
         assert world.record(1).candidates == tuple(world.orgs)
 
 
-@pytest.mark.tier("ci")
 async def test_a_load_that_hangs_is_stopped_reported_and_retried(tmp_path):
     async with paced(tmp_path, takes_s=100) as world:
         stuck = world.members["m0"]

@@ -32,6 +32,7 @@ async def idle(world):
     await asyncio.sleep(LINGER_DEADLINES * world.terms.progress_deadline_ms / 1000 + 1)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("is_dropped", [False, True])
 async def test_finished_rounds_and_jobs_are_freed(tmp_path, used_bytes, is_dropped):
     async with TrainingWorld(tmp_path, 3, length=LENGTH, rounds=6, minimum=2) as world:

@@ -12,7 +12,7 @@ from node.learning.spec.settings import UNUSED_TRAINING
 from node.ledger.contracts.training import Aggregation, JobState
 from tests.tools.training import TrainingWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 def notes(world):

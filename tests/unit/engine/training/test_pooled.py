@@ -21,7 +21,7 @@ from node.ledger.contracts.training.protected_store import selected_of
 from tests.tools.pooled_world import SECURE, PooledWorld, VectorPooled
 from tests.tools.training import open_model
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from node.engine.training.algorithms.score_slots import ScoreSlots
 from node.learning.spec.pooled_scores import PooledScores
 from tests.tools.pooled_world import PooledWorld, ScoringLearner
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 RATIOS = Pooling(sums_ratios=True)
 DICE = Selection("dice", maximize=True)

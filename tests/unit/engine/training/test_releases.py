@@ -25,7 +25,7 @@ from tests.tools.secure_world import in_phase
 from tests.unit.engine.training.test_forged_state import adopt
 from tests.unit.engine.training.test_sitting_out import stop_at, world_of
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 def spent(world):

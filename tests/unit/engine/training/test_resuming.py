@@ -14,7 +14,7 @@ from node.ledger.contracts.training import Approve, JobState
 from tests.tools.secure_world import assert_weighted_mean, secure_world
 from tests.tools.start_world import StartWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 CUT_S = 120
 VICTIM = "m1"

@@ -30,6 +30,8 @@ from node.ledger.contracts.training import Aggregation, Approve, ApproveSecure, 
 from tests.unit.ledger.contracts.test_training import World, digest_of
 from tests.unit.ledger.contracts.test_training_protected import new_key
 
+pytestmark = pytest.mark.tier("ci")
+
 COUNTS = Sum(name="counts", shape=(2,), type="integer")
 MAGNITUDES = st.floats(FLOAT_MIN, FLOAT_MAX)
 PLAIN = Aggregation()

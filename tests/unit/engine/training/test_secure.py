@@ -17,7 +17,7 @@ from node.engine.training.secure.pieces import RevealRequest
 from node.ledger.contracts.training import Approve, ApproveSecure, Phase, Withdraw
 from tests.tools.secure_world import ROWS, assert_weighted_mean, in_phase, secure_world
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 def withhold(world, request_type):

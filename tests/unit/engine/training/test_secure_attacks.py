@@ -21,7 +21,7 @@ from tests.tools.secure_round import secret
 from tests.tools.secure_world import ROWS, assert_weighted_mean, in_phase, secure_world
 from tests.tools.training import TrainingWorld
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
 def record_received(world, spy):

@@ -19,7 +19,7 @@ from tests.tools.server_optimizers import server_steps
 from tests.tools.start_world import START, StartWorld, recipe_with
 from tests.tools.training import TrainingWorld, open_model
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 ADAM = term_of("adam", {"tau": 0.1})
 

@@ -14,6 +14,8 @@ from node.ledger.contracts.training import Phase
 from tests.tools.training import TrainingWorld
 from tests.tools.virtual_time import VirtualLoop
 
+pytestmark = pytest.mark.tier("ci")
+
 JOB = Digest(bytes(32))
 LENGTH = BEHIND_BYTES_MIN // 4 + 3
 REPORTS = ("have", "commit-from")

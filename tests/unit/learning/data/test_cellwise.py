@@ -13,6 +13,8 @@ from node.learning.data.table import read_rows
 from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.job import JobSpec
 
+pytestmark = pytest.mark.tier("ci")
+
 RECIPE = json.dumps(
     {
         "label": "ill",

@@ -21,6 +21,8 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.spans import kind_of, length_of, span_of
 from tests.tools.forests import tree_preprocessing
 
+pytestmark = pytest.mark.tier("ci")
+
 NAN = np.nan
 X = {"kind": "numeric", "name": "x", "range": [0, 100]}
 STATE = {"kind": "categorical", "name": "state", "categories": ["off", "on"]}

@@ -13,6 +13,8 @@ from node.learning.data.holdout import held_out_mask
 from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
 
+pytestmark = pytest.mark.tier("ci")
+
 KEY = bytes(32)
 RECIPE = {
     "label": "ill",

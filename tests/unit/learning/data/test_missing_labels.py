@@ -16,6 +16,8 @@ from node.learning.data.table import read_cells, read_rows
 from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.job import JobSpec
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = 400
 KEY = b"key"
 IS_LABELLED = (np.arange(ROWS) % 7 != 3) & ~((np.arange(ROWS) >= 100) & (np.arange(ROWS) < 240))
@@ -84,6 +86,7 @@ def test_unlabelled_rows_are_excluded_and_counted(tmp_path, kind, suffix):
     assert read_cells(path, "person", rows)[0].to_pylist() == [f"{row // 3:04}" for row in range(ROWS)]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("held_out", [True, "person", {"latest": "visit"}])
 @pytest.mark.parametrize("suffix", [".csv", ".parquet"])
 def test_the_split_and_the_statistics_equal_those_of_the_clean_file(tmp_path, held_out, suffix):

@@ -20,6 +20,8 @@ from node.learning.data.summary import summarize
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_privacy
 
+pytestmark = pytest.mark.tier("ci")
+
 ROW_LEVEL = {"epsilon": 4, "rounds": 1}
 RECIPE = {
     "label": "ill",

@@ -22,6 +22,8 @@ from node.learning.spec.statistics import Scaling, combine, write_blob
 from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
 
+pytestmark = pytest.mark.tier("ci")
+
 A, B, C, D = (OrgId(name) for name in "abcd")
 INCOMES = [2000.0, 4000.0, 5000.0, 7000.0, 9000.0] * 4
 """Mean 5400, standard deviation 2417."""

@@ -17,6 +17,8 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
 from tests.tools.coded_rows import LOGISTIC, TREES
 
+pytestmark = pytest.mark.tier("ci")
+
 ZIPS = ["01067", "04109", "10115"]
 both_models = pytest.mark.parametrize("recipe", [LOGISTIC, TREES], ids=["logistic", "trees"])
 

@@ -15,6 +15,8 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.job import JobSpec
 from node.learning.spec.split_rule import FOLLOWS_SPLIT, ByGroup, ByRow, ByTime, split_rule
 
+pytestmark = pytest.mark.tier("ci")
+
 CYCLES = 60
 RECIPE = {
     "label": {"kind": "numeric", "name": "wear"},

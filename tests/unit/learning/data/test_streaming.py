@@ -22,6 +22,8 @@ from node.learning.trees.table import open_table
 from node.tables import encoding
 from node.tables import parquet as parquet_reader
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = 300
 KEY = b"key"
 COLUMNS = [

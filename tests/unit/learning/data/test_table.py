@@ -19,6 +19,8 @@ from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import combine
 
+pytestmark = pytest.mark.tier("ci")
+
 COLUMNS = [
     {"kind": "numeric", "name": "age", "missing": [0, "?"]},
     {"kind": "categorical", "name": "sex", "categories": ["f", "m"]},

@@ -14,6 +14,8 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.job import JobSpec
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = 400
 KEY = b"key"
 COUNTS = np.arange(ROWS) % 4 != 1

@@ -10,6 +10,8 @@ from node.base.ml.ports import LearnerError
 from node.cli.jobs.check import print_trial
 from node.learning.evaluation.dry_run import try_job
 
+pytestmark = pytest.mark.tier("ci")
+
 RECIPE = {
     "label": "ill",
     "columns": [{"kind": "numeric", "name": "age"}, {"kind": "categorical", "name": "sex", "categories": ["f", "m"]}],

@@ -30,6 +30,7 @@ from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
 from node.learning.training.model import predictions
 from node.learning.training.rescaling import rescaled
 from node.learning.worker import one_shot
+from tests.tools.variants import sample
 
 pytestmark = pytest.mark.tier("ci")
 
@@ -93,7 +94,7 @@ def split_of(content, data):
     return JobSplit(KEY.hex(), len(mask) if parsed.privacy else int((~mask).sum()), int(mask.sum())), mask
 
 
-@pytest.mark.parametrize("kind", LABELS)
+@pytest.mark.parametrize("kind", sample(LABELS, next(iter(LABELS))))
 def test_a_member_with_its_own_distribution_gains_from_fine_tuning(tmp_path, kind):
     model, data = shared_model(tmp_path, recipe(kind)), table(tmp_path / "own.csv", 600, slope=2)
     split, mask = split_of(recipe(kind), data)

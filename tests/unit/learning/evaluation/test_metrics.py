@@ -10,6 +10,8 @@ from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LearnerError
 from node.learning.metrics.formulas import evaluate, evaluate_classes, evaluate_numbers
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @given(st.lists(st.tuples(st.integers(0, 1), st.integers(0, 10).map(lambda x: x / 10)), min_size=1, max_size=60))
 def test_area_and_accuracy_are_scikit_learns(pairs):
@@ -27,7 +29,6 @@ def test_area_and_accuracy_are_scikit_learns(pairs):
         assert found.auc is None
 
 
-@pytest.mark.tier("ci")
 def test_the_areas_error_is_how_far_draws_of_so_many_rows_spread():
     # Exponential scores, for which the formula is exact: positives exceed negatives with probability 4 / 5.
     chance, positives, negatives = np.random.default_rng(1), 20, 60

@@ -183,6 +183,7 @@ def test_validation_refuses_a_code_that_the_approval_did_not_declare(tmp_path):
     assert declared == row_scores(model, clean, split_of(clean)[0])
 
 
+@pytest.mark.tier("release")
 def test_a_program_in_a_worker_reports_codes_too(tmp_path, monkeypatch):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
     model = train(tmp_path, RECIPE | {"model": {"kind": "program", "source": PROGRAM}}).read_bytes()

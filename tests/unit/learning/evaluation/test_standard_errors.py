@@ -12,6 +12,8 @@ from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.spec.job import JobSpec
 from tests.tools.tree_jobs import COLUMNS, LABELS
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = 60
 GROUPS = np.arange(ROWS) // 2
 

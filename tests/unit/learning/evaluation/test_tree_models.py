@@ -18,6 +18,8 @@ from node.learning.spec.modelfile import open_forest
 from node.learning.trees import outputs as forest_outputs
 from tests.tools.forests import CITIES, COLUMNS, LABELS, naive_margins, random_model_file, tree_recipe
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def write_rows(path, file, count=300, **fixed):
     """Write rows whose labels follow the model, and return the labels and the naive predictions."""

@@ -16,6 +16,8 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.spec.families import Feature
 
+pytestmark = pytest.mark.tier("ci")
+
 CATEGORIES = ["Male", "New York", "Köln", "Straße", "12", "7", "7.0", "a", "A", "m²", "a.c", "None", "+A", "Οδός"]
 USUAL = {"kind": "Male", "plan": "basic", "age": 30.0, "smokes": 1.0}
 SPELLINGS = [

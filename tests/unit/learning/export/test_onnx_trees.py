@@ -19,6 +19,8 @@ from node.learning.trees.prediction import predictions
 from tests.tools.forests import naive_margins, random_forest, tree_preprocessing, tree_recipe
 from tests.tools.tree_exports import COLUMNS, SHAPES, forest_file, raw_rows, stump, write_rows
 
+pytestmark = pytest.mark.tier("ci")
+
 OUTPUTS = {
     "binary": "y_probability",
     "two_classes": "y_probabilities",

@@ -19,6 +19,8 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.settings import Start
 
+pytestmark = pytest.mark.tier("ci")
+
 HEADER = """
 import numpy as np
 import torch
@@ -152,7 +154,6 @@ group_ids = lambda data, config: range(90)""",
 }
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("case", STRUCTURES)
 def test_an_ordinary_program_learns(case, tmp_path):
     trial = try_job(recipe(STRUCTURES[case], label="y"), tmp_path, 2)

@@ -138,7 +138,7 @@ PROGRAMS = {
 }
 
 
-@pytest.mark.tier("ci")
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     "label",
     [pytest.param("y", marks=pytest.mark.tier("release")), {"kind": "numeric", "name": "y"}],

@@ -25,6 +25,8 @@ from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import load
 from node.learning.training.start_model import build_start_file, with_start_file
 
+pytestmark = pytest.mark.tier("ci")
+
 ADAPTED = """
 from torch import nn
 

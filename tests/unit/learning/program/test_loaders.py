@@ -28,7 +28,10 @@ from node.learning.spec.settings import Start
 from node.learning.training.local import train_rounds
 from node.learning.training.start_model import with_start_file
 
-pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create", "ignore:.*fork:DeprecationWarning")
+pytestmark = [
+    pytest.mark.tier("ci"),
+    pytest.mark.filterwarnings("ignore:This DataLoader will create", "ignore:.*fork:DeprecationWarning"),
+]
 
 HEADER = """
 import itertools, os, random
@@ -183,7 +186,6 @@ def test_weighted_sampler_balances_classes_and_skips_a_rare_one(tmp_path):
     assert 0.4 < np.mean(np.array(drawn) < 8) < 0.6
 
 
-@pytest.mark.tier("ci")
 def test_persistent_workers_outlive_rounds_and_validation(tmp_path):
     source = """
 class Noisy(Dataset):
@@ -287,7 +289,6 @@ REORDERED = {
 }
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("case", REORDERED)
 def test_predictions_and_groups_stay_with_their_examples(tmp_path, case):
     # Full batches, ids that do not depend on the order, and one group for each block make the results comparable.

@@ -24,6 +24,8 @@ from node.learning.training.local import train_rounds
 from node.learning.training.model import load, predictions
 from node.learning.training.start_model import with_start_file
 
+pytestmark = pytest.mark.tier("ci")
+
 TEMPLATE = """
 import copy, os, random
 import numpy as np
@@ -207,7 +209,6 @@ def test_job_check_rejects_unsaved_state_by_name(data, case):
         try_job(recipe(parts), data, 2)
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("case", UNSAVED)
 def test_a_released_job_with_unsaved_state_finishes_and_evaluates_the_file(data, case):
     evaluated, saved = evaluated_and_saved(UNSAVED[case][0], data, version=1)

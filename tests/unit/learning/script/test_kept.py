@@ -12,6 +12,8 @@ from node.learning.script.environment import ScriptError
 from node.learning.script.kept import ACCOUNTANT_NOT_RESTORED, ACCOUNTANT_RESET, KeptState
 from node.learning.script.reseeding import watching_seeds
 
+pytestmark = pytest.mark.tier("ci")
+
 JOB, CONTINUATION = (1, 6), (7, 12)
 
 

@@ -7,6 +7,8 @@ from torch.optim.optimizer import register_optimizer_step_post_hook
 
 from node.learning.script.optimizer_check import OptimizerCheck
 
+pytestmark = pytest.mark.tier("ci")
+
 
 class Anchored(optim.Optimizer):
     """Moves the weights toward its own copy, which takes the steps. A pull of 1 is dual averaging."""

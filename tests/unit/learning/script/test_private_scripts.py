@@ -17,6 +17,8 @@ from node.learning.script.private_loop import MODEL_CHANGED, SETTINGS_CHANGED, P
 from node.learning.training import private
 from node.learning.training.private import NoisyRound
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS, NORM = 40, 0.5
 NOISY = NoisyRound(steps=3, max_grad_norm=NORM, deviation=2.0, divisor=ROWS)
 

@@ -22,6 +22,8 @@ from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE
 from node.learning.training.batchnorm import measured_progress
 from tests.tools.adapters import AdaptedAttention
 
+pytestmark = pytest.mark.tier("ci")
+
 
 class Worker:
     """Queues requests, and collects the replies."""

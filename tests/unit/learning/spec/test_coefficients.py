@@ -15,6 +15,8 @@ from node.learning.spec.preprocessing import all_categories, prepare, write_prep
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import Scaling
 
+pytestmark = pytest.mark.tier("ci")
+
 COLUMNS = [
     {"kind": "numeric", "name": "age", "unit": "years"},
     {"kind": "categorical", "name": "region", "categories": ["north", "south"]},

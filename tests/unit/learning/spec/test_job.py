@@ -15,6 +15,8 @@ from node.base.ml.ports import LearnerError
 from node.learning.spec.job import SPECS_CACHED_MAX, JobSpec
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, canonical_json
 
+pytestmark = pytest.mark.tier("ci")
+
 PROGRAM = {"kind": "program", "source": "pass"}
 PRIVACY = {"epsilon": 2, "rounds": 3}
 START = {"sha256": "0" * 64, "values": 7}

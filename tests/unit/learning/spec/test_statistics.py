@@ -18,6 +18,8 @@ from node.learning.spec.preprocessing import prepare, read_preprocessing, write_
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import BLOB_BYTES_MAX, Moments, combine, mean_and_scale, moments, write_blob
 
+pytestmark = pytest.mark.tier("ci")
+
 A, B, C = OrgId("a"), OrgId("b"), OrgId("c")
 
 

@@ -32,6 +32,8 @@ from node.learning.training.model import predictions, train
 from node.learning.training.optimizers import Adam, Sgd
 from node.learning.worker.process import Worker
 
+pytestmark = pytest.mark.tier("ci")
+
 HIDDEN = {"kind": "mlp", "hidden": [5, 3]}
 ROWS = "".join(f"{20 + row},{'fm'[row % 2]},{int(row > 15)}\n" for row in range(30))
 
@@ -368,7 +370,7 @@ def test_raw_rows_are_scored_in_order_from_csv_and_parquet_without_label(data, t
     assert scored == predict(file, data)
 
 
-@pytest.mark.tier("ci")
+@pytest.mark.tier("release")
 def test_a_model_of_thousands_of_features_for_each_row_is_applied_in_pieces(tmp_path):
     """A file of a few hundred kilobytes took gigabytes for the rows of an ordinary table."""
     names = {f"c{at}": tuple(f"{value}" for value in range(1_000)) for at in range(6)}

@@ -19,6 +19,8 @@ from node.learning.metrics.formulas import evaluate_classes, evaluate_numbers
 from node.learning.spec.job import JobSpec
 from node.learning.worker.process import Worker
 
+pytestmark = pytest.mark.tier("ci")
+
 CULTIVARS = ("barolo", "grignolino", "barbera")
 WINES = {"kind": "categorical", "name": "cultivar", "categories": CULTIVARS}
 TRAINING = {"epochs": 20, "batch_rows": 16, "optimiser": "adam", "learning_rate": 0.02}
@@ -137,7 +139,7 @@ def test_figures_by_hand():
     assert (numbers.r_squared, numbers.mean_error) == (0.5, pytest.approx(1 / 3))
 
 
-@pytest.mark.tier("ci")
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("how", ["class_weights", "weight"])
 @pytest.mark.cpu_only  # thousands of steps, which the simulation slows down
 def test_a_row_counts_as_much_as_its_weight_says(tmp_path, how):

@@ -25,6 +25,8 @@ from node.learning.training.model import train
 from node.learning.training.private import gaussian_noise
 from tests.tools.averaging import SEED, encode_update, values_of
 
+pytestmark = pytest.mark.tier("ci")
+
 NORM, ROWS = 0.5, 40
 RECIPE = {
     "label": "ill",
@@ -124,7 +126,6 @@ def test_the_held_out_split_changes_neither_the_row_count_nor_other_rows(tmp_pat
         assert sides[0] == sides[1]
 
 
-@pytest.mark.tier("ci")
 def test_held_out_rows_do_not_affect_the_update(tmp_path):
     recipe = JobSpec.parse(recipe_json(held_out=True)).recipe
     updates = {True: [], False: []}

@@ -27,6 +27,8 @@ from node.learning.spec.statistics import combine
 from node.learning.training.local import train_rounds
 from node.learning.training.model import predictions
 
+pytestmark = pytest.mark.tier("ci")
+
 RECIPE = {
     "label": "ill",
     "columns": [{"kind": "numeric", "name": "age", "range": [20, 100]}],

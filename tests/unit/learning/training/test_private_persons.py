@@ -28,6 +28,8 @@ from node.learning.training.model import train
 from node.learning.training.private_persons import PersonGroups
 from node.learning.training.start_model import with_start_file
 
+pytestmark = pytest.mark.tier("ci")
+
 NORM, RATE, EPOCHS, PERSONS, KEY = 0.3, 0.5, 2, 30, b"key"
 PRIVACY = {"epsilon": 4, "max_grad_norm": NORM, "rounds": 2, "unit": "patient_id"}
 ROW_LEVEL = {name: value for name, value in PRIVACY.items() if name != "unit"}

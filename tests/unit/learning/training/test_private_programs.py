@@ -25,6 +25,8 @@ from node.learning.worker.messages import TrainReply
 from node.learning.worker.output_checks import checked_training
 from node.learning.worker.process import Worker
 
+pytestmark = pytest.mark.tier("ci")
+
 FEATURES = np.random.default_rng(0).standard_normal((12, 2), np.float32)
 LABELS = np.arange(12) % 2.0
 LINEAR = "nn.Linear(2, 1)"
@@ -145,7 +147,6 @@ def write_rows(path, large):
     return path
 
 
-@pytest.mark.tier("ci")
 def test_the_worker_reports_failed_rows_and_completes_the_round(tmp_path):
     preprocessing, base = propose("Net()", FAILS_IF_LARGE)
     replies, data = [], write_rows(tmp_path / "rows.csv", 3)
@@ -161,7 +162,6 @@ def test_the_worker_reports_failed_rows_and_completes_the_round(tmp_path):
     assert {header["line"] for header, _ in progress} == {"epoch 1 of 1"}
 
 
-@pytest.mark.tier("ci")
 def test_a_dry_run_notes_failed_rows_and_fails_if_all_do(tmp_path):
     recipe = recipe_json("Net()", FAILS_IF_LARGE)
 
@@ -172,7 +172,6 @@ def test_a_dry_run_notes_failed_rows_and_fails_if_all_do(tmp_path):
         try_job(recipe, write_rows(tmp_path / "all.csv", 40), 1)
 
 
-@pytest.mark.tier("ci")
 def test_rows_with_gradients_that_are_not_finite_count_as_failed(tmp_path):
     recipe = recipe_json(LINEAR, loss("(scores - scores.detach()).abs().sqrt().mean()"))
 
@@ -180,7 +179,6 @@ def test_rows_with_gradients_that_are_not_finite_count_as_failed(tmp_path):
         try_job(recipe, write_rows(tmp_path / "rows.csv", 0), 1)
 
 
-@pytest.mark.tier("ci")
 def test_the_checks_run_on_the_training_device(simulated_device):
     assert noiseless_update(*propose(LINEAR)).all()
     with pytest.raises(LearnerError, match="same device"):

@@ -18,6 +18,8 @@ from node.learning.training.local import train_rounds
 from node.learning.training.start_model import with_start_file
 from tests.unit.learning.training.test_private import NORM, ROWS, committed, write_rows
 
+pytestmark = pytest.mark.tier("ci")
+
 SETTINGS = {"batch_rows": 5, "optimiser": "sgd", "learning_rate": 1}
 PROGRAM = """
 import torch

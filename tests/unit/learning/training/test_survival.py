@@ -29,6 +29,8 @@ from node.learning.spec.preprocessing import prepare
 from node.learning.spec.statistics import combine
 from node.learning.training.cox import cox_loss
 
+pytestmark = pytest.mark.tier("ci")
+
 RECIPE = {
     "label": {"kind": "survival", "name": "T", "event": "E"},
     "columns": [{"kind": "numeric", "name": "x", "indicate_missing": False}],

@@ -28,6 +28,8 @@ from node.learning.training.initialization import initial_parameters
 from node.learning.training.local import train_rounds
 from node.learning.training.model import predictions
 
+pytestmark = pytest.mark.tier("ci")
+
 NUMBER = {"kind": "numeric", "name": "x", "range": [-5, 5]}
 DATE = {"kind": "date", "name": "at", "parts": ["month", "weekday", "hour"]}
 

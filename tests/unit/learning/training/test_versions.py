@@ -17,6 +17,8 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training import start_model
 
+pytestmark = pytest.mark.tier("ci")
+
 HEADER = """
 import torch
 from torch import nn

@@ -25,6 +25,8 @@ from tests.tools.forests import tree_preprocessing, tree_recipe
 from tests.tools.growth import SMALL, TASKS, mixed_problem, problem_of, uniform
 from tests.tools.naive_boosting import naive_boosting
 
+pytestmark = pytest.mark.tier("ci")
+
 X, Z, NOISE = uniform(3, 400)
 EXACT = {"n_estimators": 1, "learning_rate": 1.0, "reg_lambda": 0.0, "max_depth": 1}
 DIGESTS = {
@@ -334,7 +336,6 @@ def test_an_outlier_among_the_validation_rows_only_raises_the_validation_loss():
     assert forest.validation_loss[-1] == pytest.approx(1e30 / np.sqrt(120))
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("task", TASKS)
 @pytest.mark.parametrize("pipeline", [True, False])
 def test_a_perfect_fit_does_not_overflow(task, pipeline):
@@ -393,7 +394,6 @@ def test_any_change_of_one_count_or_histogram_cell_is_rejected(task):
                 boosting.advance(state, words + (np.arange(len(words)) == at))
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("task", TASKS)
 def test_hostile_sums_give_an_error_or_a_valid_state(task):
     problem = mixed_problem(task, n_estimators=2, holds_out=True, reg_lambda=0.0)
@@ -424,7 +424,6 @@ def test_a_damaged_state_is_an_error():
             decode_state(damaged)
 
 
-@pytest.mark.tier("ci")
 def test_advancing_needs_neither_pyarrow_nor_torch():
     check = "import sys, node.learning.trees.boosting; sys.exit(bool({'pyarrow', 'torch'} & set(sys.modules)))"
 

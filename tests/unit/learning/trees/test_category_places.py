@@ -13,6 +13,8 @@ from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import BLOB_BYTES_MAX, read_blob
 from tests.tools.merchants import merchant_recipe, train_on, write_merchants
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def kept(folder, members, **settings):
     """The categories of a model whose recipe lists those of the first member."""

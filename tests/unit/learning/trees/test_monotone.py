@@ -18,6 +18,8 @@ from node.learning.trees.prediction import margins
 from tests.tools.forests import random_model_file, tree_recipe
 from tests.tools.growth import WAVY_CONSTRAINTS, mixed_problem, problem_of, steps_of, wavy_problem
 
+pytestmark = pytest.mark.tier("ci")
+
 SETTINGS = {"n_estimators": 12, "max_depth": 5, "learning_rate": 0.5, "min_child_weight": 1.0}
 
 

@@ -13,6 +13,8 @@ from node.learning.trees.site import Site
 from node.learning.trees.state import decode_state, encode_state
 from tests.tools.growth import TASKS, mixed_problem, uniform
 
+pytestmark = pytest.mark.tier("ci")
+
 
 @pytest.mark.parametrize("task", TASKS)
 @pytest.mark.parametrize("partition", ["random", "by label", "by feature", "one row"])

@@ -15,6 +15,8 @@ from node.learning.training import private
 from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS, PERSONS = 120, 40
 RESULTS = ["negative", "positive", "unclear", "pending"]
 TOWNS = ["Oslo", "Bergen", "Molde"]

@@ -15,7 +15,10 @@ from node.learning.training.start_model import with_start_file
 from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
 
-pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create", "ignore:.*fork:DeprecationWarning")
+pytestmark = [
+    pytest.mark.tier("ci"),
+    pytest.mark.filterwarnings("ignore:This DataLoader will create", "ignore:.*fork:DeprecationWarning"),
+]
 
 # Each row of the trained weights holds the draws from one source.
 DRAWS = """
@@ -155,7 +158,6 @@ def first_rounds(fields, data, attempts=1):
     return [(np.frombuffer(parts[0], "<f4"), (header["metrics"] or {}).get("metrics")) for header, parts in rounds]
 
 
-@pytest.mark.tier("ci")
 def test_no_generator_repeats_in_a_retried_round_or_after_a_restart(data):
     fields = program(DRAWS, held_out=True)
 
@@ -204,7 +206,6 @@ def test_built_in_models_stay_reproducible(data, model):
     assert one.tolist() == other.tolist()
 
 
-@pytest.mark.tier("ci")
 def test_job_check_stays_reproducible_after_secret_seeding(data):
     fields = program(DRAWS, held_out=True)
     before = try_job(json.dumps(fields).encode(), data, 1)

@@ -35,6 +35,8 @@ from node.ledger.system import ROOTS_MAX, members_at, set_history
 from node.testing.signing import verify_hash
 from tests.tools.society import Society
 
+pytestmark = pytest.mark.tier("ci")
+
 NAMES = ("ada", "bob", "cid", "dot", "eli", "fay", "gus", "hal", "ida", "joe")
 
 

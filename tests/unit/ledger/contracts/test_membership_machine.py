@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from hypothesis.strategies import integers, lists, sampled_from
@@ -26,6 +27,8 @@ from node.ledger.contracts.membership import (
 )
 from node.ledger.system import quorums
 from tests.tools.society import Society
+
+pytestmark = pytest.mark.tier("ci")
 
 NAMES = ("ada", "bob", "cid", "dot", "eli", "fay", "gus")
 FOUNDERS = 3

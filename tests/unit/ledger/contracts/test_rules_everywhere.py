@@ -10,8 +10,9 @@ from node.ledger.contracts.rules import compiled
 from tests.bench.ruled import ruled_chain
 from tests.tools import ROOT
 
+pytestmark = pytest.mark.tier("ci")
 
-@pytest.mark.tier("ci")
+
 def test_decisions_are_the_same_under_any_hash_seed() -> None:
     running = [
         subprocess.Popen(

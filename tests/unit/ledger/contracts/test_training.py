@@ -47,6 +47,8 @@ from node.ledger.contracts.training import (
 from node.ledger.protocol import LATEST
 from node.testing.contract_bench import ContractBench
 
+pytestmark = pytest.mark.tier("ci")
+
 LENGTH = 2000
 
 

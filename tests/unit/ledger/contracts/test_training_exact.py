@@ -10,6 +10,8 @@ from node.ledger.contracts import training as t
 from node.testing.contract_bench import ContractBench
 from tests.tools.study_bench import ANALYST, STAGES, StudyBench, digest_of
 
+pytestmark = pytest.mark.tier("ci")
+
 State = t.JobState
 ORGS = ("ada", "bob", "cid", "dot")
 

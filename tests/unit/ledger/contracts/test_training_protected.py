@@ -40,6 +40,8 @@ from node.ledger.contracts.training.types import EXPONENT_MIN
 from node.testing.contract_bench import ContractBench
 from tests.unit.ledger.contracts.test_training import World, digest_of
 
+pytestmark = pytest.mark.tier("ci")
+
 FOUR = 4 * 10**9
 SECURE = Aggregation(secure=True, max_update_billionths=FOUR)
 ROBUST = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1)

@@ -17,6 +17,8 @@ from node.testing.contract_bench import ContractBench
 from tests.tools.private_jobs import ORGS, RandomPrivateJob
 from tests.tools.variants import sample
 
+pytestmark = pytest.mark.tier("ci")
+
 MODEL, OTHER_MODEL = Digest(b"a" * 32), Digest(b"b" * 32)
 FOUR = ORGS[:4]
 
@@ -200,7 +202,6 @@ def assert_totals_match_the_charges_and_stay(run):
     assert all(privacy.spent(run.society.state, f"{org}/rows") == totals[f"{org}/rows"] for org in ORGS)
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("seed", sample(range(30), *range(8)))
 def test_a_random_job_costs_exactly_the_rounds_with_a_commitment(seed):
     run = RandomPrivateJob(seed, protocol=3)

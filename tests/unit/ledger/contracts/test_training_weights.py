@@ -20,6 +20,8 @@ from node.ledger.contracts.training.weights import (
     without,
 )
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = st.lists(st.integers(1, 10**12), min_size=1, max_size=64)
 ORGS = [OrgId(f"m{at:02}") for at in range(10)]
 

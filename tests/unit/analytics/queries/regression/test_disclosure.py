@@ -16,6 +16,8 @@ from node.analytics.sums.procedure import Totals
 from node.analytics.sums.state import Answered
 from tests.unit.analytics.queries.regression.tables import Study, patients
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = patients()
 INDEX = np.arange(240)
 
@@ -251,7 +253,6 @@ def test_design_has_a_size_limit():
         procedure_for(study.analysis(glm("score", "a/factor:b/factor")))
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("formula", ["score ~ age * sex", "ill ~ age + arm", "visits ~ age", "Surv(stop, dead) ~ age"])
 def test_false_sums_end_the_query_without_a_crash(formula):
     study, random = Study(ROWS), np.random.RandomState(0)

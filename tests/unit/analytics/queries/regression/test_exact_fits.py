@@ -21,6 +21,8 @@ from node.analytics.sums.state import Answered
 from tests.unit.analytics.queries.regression.exact_reference import RECORDED, visits
 from tests.unit.analytics.queries.regression.tables import Study, patients
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = visits()
 EXACT, GUARDED = Study(ROWS, disclosure="exact"), Study(patients() | {"id": ROWS["id"]})
 NAMES = ["(Intercept)", "age", "age2", "treatrIFN-g", "I(x/10)", "`body mass`", "age:age2"]

@@ -22,6 +22,8 @@ from node.analytics.spec.regression import Glm
 from tests.tools.private_reports import categorical, numeric, private_analysis
 from tests.unit.analytics.queries.regression.tables import Study, patients
 
+pytestmark = pytest.mark.tier("ci")
+
 
 class Probit(Link):
     def __call__(self, mean):

@@ -14,6 +14,8 @@ from node.analytics.spec.logarithm import log
 from tests.unit.analytics.queries.regression.reference import RECORDED, assert_matches
 from tests.unit.analytics.queries.regression.tables import Study, patients
 
+pytestmark = pytest.mark.tier("ci")
+
 CASES = json.loads(RECORDED.read_text())
 ROWS = patients()
 STUDY = Study(ROWS)
@@ -153,7 +155,6 @@ SEPARATED = {
 }
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("name", SEPARATED)
 def test_separation_names_the_term(name):
     formula, options, changes = SEPARATED[name]
@@ -233,7 +234,6 @@ def test_site_without_rows_contributes_nothing():
         assert_matches(study.fit(**case["model"]), case["r"])
 
 
-@pytest.mark.tier("ci")
 @pytest.mark.parametrize("outcome", ["y", pytest.param("Surv(t, y)", marks=pytest.mark.tier("release"))])
 def test_memory_is_less_than_the_design_matrix(outcome):
     random, rows = np.random.RandomState(0), 60_000

@@ -23,6 +23,8 @@ from tests.tools.memory_queries import InMemory
 from tests.unit.analytics.queries.regression.exact_reference import visits
 from tests.unit.analytics.queries.regression.tables import patients
 
+pytestmark = pytest.mark.tier("ci")
+
 PLAN = InMemory(visits()).study.plan
 
 

@@ -22,6 +22,8 @@ from node.edge.storage.errors import WrongPassphrase
 from node.ledger.verification import verify_chain
 from tests.tools.stopped_network import PASSPHRASE
 
+pytestmark = pytest.mark.tier("ci")
+
 LARGE = os.urandom(5 << 19)
 
 

@@ -22,6 +22,8 @@ from node.edge.storage.errors import WrongPassphrase
 from node.edge.storage.keys import WRAPPED_KEY_BYTES
 from tests.tools.stopped_network import PASSPHRASE
 
+pytestmark = pytest.mark.tier("ci")
+
 HEADER_BYTES = len(TAG) + WRAPPED_KEY_BYTES
 
 

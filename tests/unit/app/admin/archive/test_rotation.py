@@ -4,6 +4,7 @@ import json
 import os
 from dataclasses import replace
 
+import pytest
 from typer.testing import CliRunner
 
 from node.app.admin.archive import creation
@@ -14,6 +15,8 @@ from node.app.folder.settings import read_settings
 from node.app.text.timestamps import DAY_MS
 from node.cli.main import lepton
 from node.edge.storage.keys import KeyName, write_key
+
+pytestmark = pytest.mark.tier("ci")
 
 
 def rotate(north, keep):

@@ -20,6 +20,8 @@ from node.edge.storage.keys import write_key
 from node.edge.vault.places import chunk_name
 from tests.tools.stopped_network import PASSPHRASE
 
+pytestmark = pytest.mark.tier("ci")
+
 
 def check(north):
     return verify_archive(north.archive, lambda: PASSPHRASE, lambda size: None)
@@ -123,7 +125,6 @@ def test_check_unpacks_no_rows_and_leaves_nothing(north, monkeypatch):
     assert {path.exists() for path in unpacked} == {False}
 
 
-@pytest.mark.tier("ci")
 def test_drill_and_its_copy_neither_dial_nor_sign_nor_write_outside(north, tmp_path, tmp_path_factory, monkeypatch):
     north.add_data("cold", place=str(tmp_path / "cold"))
     north.write("data/rows.csv", b"rows")

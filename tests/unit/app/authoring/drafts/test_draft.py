@@ -11,6 +11,8 @@ from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.schemas import SchemaColumn
 
+pytestmark = pytest.mark.tier("ci")
+
 HEADER = "patient,age,cholesterol,income,sex,state,stage,smokes,seen,words,site,ill"
 
 

@@ -30,6 +30,9 @@ from node.learning.export.feature_table import feature_table
 from node.learning.spec.families import TABULAR, TREES, Feature
 from node.learning.spec.job import JobSpec
 from node.tables import Converter, file_source, open_rows, open_writer, parse_read_as, read_conversions
+from tests.tools.variants import sample
+
+pytestmark = pytest.mark.tier("ci")
 
 AT = np.arange(300)
 SMOKES = AT * 7 % 10 < 3
@@ -59,7 +62,7 @@ def recipe_of(path, family=TABULAR):
     return JobSpec.parse(terms_from_file(job_file(path, family)).recipe).recipe
 
 
-@pytest.mark.parametrize("suffix", ["csv", "parquet"])
+@pytest.mark.parametrize("suffix", sample(["csv", "parquet"], "csv"))
 @pytest.mark.parametrize("mark", MARKS, ids=repr)
 def test_every_mark_is_drafted_and_read_as_yes(tmp_path, mark, suffix):
     path = write(tmp_path / f"rows.{suffix}", smoker=marked(mark))
@@ -113,6 +116,7 @@ def test_a_column_with_other_answers_keeps_its_missing_values(tmp_path, cells):
     assert b"checkbox" not in encode_plan(draft_plan(file_source(path)).plan)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("family", [TABULAR, TREES], ids=lambda family: family.name)
 def test_a_model_predicts_the_same_for_every_spelling_and_in_onnx(tmp_path, family):
     path = write(tmp_path / "rows.csv", smoker=marked("x"))

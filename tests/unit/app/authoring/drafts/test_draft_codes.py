@@ -16,6 +16,8 @@ from node.learning.data.table import read_rows
 from node.learning.spec.families import TREES
 from node.learning.spec.job import JobSpec
 
+pytestmark = pytest.mark.tier("ci")
+
 AT = np.arange(300)
 AGES = 20 + AT * 7 % 60
 

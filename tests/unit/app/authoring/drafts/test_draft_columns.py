@@ -11,6 +11,8 @@ from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
 from node.tables import TableError
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = 240
 RNG = np.random.default_rng(0)
 AMOUNTS = RNG.choice(np.arange(20_000, 150_000), ROWS, replace=False)

@@ -7,6 +7,8 @@ from pyarrow import csv, parquet
 
 from node.app.authoring.drafts.job import draft_from_rows
 
+pytestmark = pytest.mark.tier("ci")
+
 ROWS = 300
 
 

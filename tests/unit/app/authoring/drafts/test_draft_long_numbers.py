@@ -18,6 +18,8 @@ from node.learning.spec.job import JobSpec
 from node.tables import file_source, open_writer
 from node.tables.compact_dates import times_of
 
+pytestmark = pytest.mark.tier("ci")
+
 AT = np.arange(300)
 SOURCE = np.random.default_rng(0)
 TIMES = [datetime(2023, 1, 1, tzinfo=UTC) + timedelta(days=2 * at, seconds=277 * at) for at in AT.tolist()]

@@ -18,6 +18,8 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.settings import Latest
 from node.ledger.contracts.schemas import SchemaColumn
 
+pytestmark = pytest.mark.tier("ci")
+
 START = datetime.fromisoformat("2024-01-01")
 HOURS = [START + timedelta(hours=hour) for hour in range(1_200)]
 FORECAST = {"group": "unit", "time": "t", "horizon": "24h"}
@@ -110,7 +112,7 @@ def test_classes_are_lagged_only_in_a_forecast(draft, classes):
     assert "y" in sources(draft(columns, group="unit", time="t", horizon=2)[0])
 
 
-@pytest.mark.tier("ci")
+@pytest.mark.tier("release")
 def test_wide_table_has_history_for_the_most_correlated_columns(draft):
     random, columns = np.random.default_rng(1), log(range(20), 5)
     columns |= {f"x{number}": random.normal(size=100) for number in range(110)}

@@ -60,6 +60,7 @@ def test_a_draft_trains_on_hundreds_of_correlated_columns(tmp_path, rows):
     assert r_squared(write(tmp_path, **spectrum, y=level), 5) > 0.9
 
 
+@pytest.mark.tier("release")
 def test_predictions_of_a_skewed_label_have_its_mean(tmp_path):
     rng = np.random.default_rng(0)
     risk = rng.normal(size=1_500)

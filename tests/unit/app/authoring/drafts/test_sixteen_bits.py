@@ -56,7 +56,7 @@ def test_an_update_that_16_bits_would_drown_keeps_its_full_width(rest, settings)
     assert ("does not have bits = 16" in drafted.note) == ("bits" not in settings)
 
 
-@pytest.mark.tier("ci")
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("change", "limit"),
     [
