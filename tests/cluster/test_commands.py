@@ -142,6 +142,7 @@ def pair(founded_pair, request):
     return founded_pair
 
 
+@pytest.mark.tier("release")
 def test_cards_and_the_genesis_say_who_founded_the_network(pair):
     shown = pair.tools.lepton_json("network", "show", pair.root / "duo.json")
     cards = [pair.json(org, "card") for org in ("east", "west")]

@@ -130,6 +130,7 @@ def test_four_hospitals_train_together_and_nothing_is_left_running(spawn, tmp_pa
     tools.assert_clean(site.logs())
 
 
+@pytest.mark.tier("release")
 @FORKED_BY_DEFAULT
 def test_interrupted_in_mid_training_it_stops_everything(spawn, tmp_path, tools, forked):
     site = tools.Site(tmp_path / "net", ORGS)

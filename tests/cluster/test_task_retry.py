@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 from node.cli.main import lepton
 from tests.tools.variants import in_release
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.usefixtures("forked_tasks")]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(300), pytest.mark.usefixtures("forked_tasks")]
 
 MARKER = b"serial-5f1c"
 PROGRAM = """

@@ -1,12 +1,15 @@
 """A member that left a job gets its model through `job continue` only if an admin adds it again."""
 
 import httpx2
+import pytest
 
 from node.testing.cluster import Cluster
 from tests.members.test_figures import RECIPE, shown, write_rows
 from tests.members.test_http_api import Person
 from tests.members.test_web import dashboard
 from tests.tools.sharing import client
+
+pytestmark = pytest.mark.tier("release")
 
 JOB = {"name": "Illness", "purpose": "tests", "rounds": 8, "minimum": 2, "recipe": RECIPE}
 

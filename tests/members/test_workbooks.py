@@ -22,6 +22,7 @@ def codes(notes):
     return {Message(note).code for note in notes}
 
 
+@pytest.mark.tier("release")
 async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_path):
     rows = [[60 + row % 31, 20 + row % 47, row % 3 % 2] for row in range(200)]
     sheet = [["weight", "age", "ill"], *rows, [75, 43, 0]]

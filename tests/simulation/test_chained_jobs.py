@@ -63,6 +63,7 @@ def test_a_query_survives_a_crash_before_every_step(tmp_path):
     assert reached.keys() >= {"exact done", *(f"crash at {step}" for step in SEALED_STEPS)}
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("bug", sample(BUGS, "a sum may have a second seal", "a lost log is replaced"))
 def test_the_search_notices_a_broken_rule(bug, tmp_path):
     scenario, violation = FOUND_BY[bug]

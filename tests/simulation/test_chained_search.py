@@ -53,6 +53,7 @@ def test_chained_sums_survive_random_faults():
     }
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_search_notices_a_broken_rule(bug):
     """After a change to the search, `--bugs` prints new seeds."""
@@ -72,6 +73,7 @@ def test_sealed_sums_survive_random_faults():
     }
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("bug", SEALED_BUGS)
 def test_the_search_notices_a_broken_rule_of_sealing(bug):
     run_sealed(SEALED_FOUND_BY[bug])

@@ -10,6 +10,8 @@ from torch.func import functional_call, grad
 
 import lepton
 
+pytestmark = pytest.mark.tier("release")
+
 EXAMPLES = Path(__file__).parents[3] / "docs" / "examples"
 ROUNDS, RATE, STEPS = 4, 0.5, 3
 SETTINGS = {"aggregation.weighting": "equal"}
@@ -48,7 +50,6 @@ def simulated(name, sites):
     )
 
 
-@pytest.mark.tier("release")
 def test_scaffold_follows_algorithm_1_of_its_paper(sites):
     model, loss = initial()
     control, controls = 0, [0] * len(sites)

@@ -260,6 +260,7 @@ def test_draft_follows_a_drifting_series(model):
     assert "does not beat" not in output
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("model", ["linear", "trees"])
 def test_draft_keeps_its_level_after_a_gap(model):
     rows = [{"time": step, "y": 2000 - step + step % 3} for step in range(700)]

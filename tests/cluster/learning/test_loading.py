@@ -2,9 +2,13 @@
 
 import json
 
+import pytest
+
 from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import start_of
 from node.learning.worker.learner import ProcessLearner
+
+pytestmark = pytest.mark.tier("release")
 
 JOB = Digest(bytes(32))
 ORG = OrgId("a")

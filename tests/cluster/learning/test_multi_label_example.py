@@ -17,6 +17,7 @@ from node.learning.spec.recipe import FILES_VARIABLE
 from tests.tools.examples import EXAMPLES, copy_example, write_comments
 
 
+@pytest.mark.tier("release")
 def test_the_example_learns_every_label_from_the_split_data(tmp_path, monkeypatch):
     folder = copy_example("multi-label", tmp_path)
     monkeypatch.setenv(FILES_VARIABLE, str(folder))

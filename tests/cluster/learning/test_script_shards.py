@@ -15,7 +15,7 @@ from node.learning.script.shards import SHARD_BYTES
 from node.learning.spec.job import JobSpec
 from node.learning.worker.learner import ProcessLearner
 
-pytestmark = pytest.mark.usefixtures("forked_programs")
+pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
 
 JOB = bytes(32)
 SCRIPT = f"""

@@ -40,6 +40,7 @@ def draft(folder, text, data):
     return draft_script(folder / "train.py", folder / "job.toml", data)
 
 
+@pytest.mark.tier("release")
 def test_simulated_sites_get_the_pooled_statistics_and_other_buffers_are_named(sites, tmp_path):
     own_buffer = 'model.register_buffer("own", torch.tensor(x.std()).float())\noptimizer ='
     (tmp_path / "train.py").write_text(SCRIPT.replace("optimizer =", own_buffer))

@@ -11,7 +11,7 @@ import safetensors.numpy
 
 import lepton
 
-pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+pytestmark = [pytest.mark.tier("release"), pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 
 APP = Path(__file__).parent / "apps" / "numpy-client"
 SITES, ROUNDS = 3, 6

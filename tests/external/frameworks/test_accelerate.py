@@ -13,6 +13,8 @@ from node.app.authoring.drafts.script import draft_script
 from node.learning.script import program
 from node.learning.script.layout import Layout
 
+pytestmark = pytest.mark.tier("release")
+
 PAGE = Path(__file__).parents[3] / "docs" / "distributed-training.md"
 (SCRIPT,) = (
     block for block in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL) if "Accelerator" in block

@@ -1,11 +1,15 @@
 """The catalog as a data frame. Run with scripts/test --with r."""
 
+import pytest
+
 from node.ledger.contracts import schemas
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.tools.catalog import declared, table
 from tests.tools.remote_user import token_of
 from tests.tools.sharing import say
+
+pytestmark = pytest.mark.tier("release")
 
 SCRIPT = """
 member <- lepton::connect()

@@ -78,6 +78,7 @@ async def test_http_asks_for_the_model(example):
     assert asked == (example.query, scope_of(kind))
 
 
+@pytest.mark.tier("release")
 @each_example
 async def test_the_text_of_a_query_is_a_command_that_asks_for_the_same_model(example, monkeypatch, tmp_path):
     use_laptop(monkeypatch, tmp_path / "laptop")

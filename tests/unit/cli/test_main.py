@@ -107,6 +107,7 @@ def test_every_whole_number_that_a_command_takes_has_a_range():
     assert unbounded == []
 
 
+@pytest.mark.tier("release")
 @needs_current_typer
 def test_no_help_shows_a_flag_with_a_value_or_a_64_bit_limit():
     for name, _ in commands("lepton", get_command(lepton)):

@@ -18,6 +18,7 @@ def practice(*words):
     return CliRunner().invoke(lepton, ["practice", *map(str, words)])
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", list(Example))
 def test_an_example_has_every_members_rows_and_ends_with_the_label(tmp_path, name):
     scenario = read_scenario(name.value)

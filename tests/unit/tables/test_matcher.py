@@ -159,6 +159,7 @@ def answers(source):
     return list(names), ["9"], spelled | {"9.0": None, "maybe": OTHER}
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("generate", [words, numbers, long_codes, codes, answers])
 def test_generated_texts_are_read_alike_in_every_format(tmp_path, generate, seed):

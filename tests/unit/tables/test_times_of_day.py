@@ -6,7 +6,7 @@ import pytest
 
 from node.tables import file_source, open_rows, parse_read_as, typed
 
-pytestmark = pytest.mark.tier("ci")
+pytestmark = pytest.mark.tier("release")
 
 DAYS = ("%Y-%m-%d ", "%Y-%m-%dT", "%Y/%m/%d ", "%d.%m.%Y ", "%d/%m/%Y ", "%d%b%Y:", "%b %d, %Y ")
 CLOCKS = ("%H:%M", "%H:%M:%S", "%H:%M:%S.000", "%I:%M %p", "%I:%M:%S %p")

@@ -52,6 +52,7 @@ def test_a_command_is_a_child_that_can_be_stopped_and_killed(tmp_path, is_forked
     assert command.returncode == -signal.SIGKILL
 
 
+@pytest.mark.tier("release")
 @BOTH_WAYS
 def test_a_script_inherits_descriptors_and_its_open_files_are_flushed(tmp_path, is_forked):
     script = tmp_path / "train.py"

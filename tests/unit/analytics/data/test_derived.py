@@ -98,6 +98,7 @@ def test_formulas_have_the_rows_names_and_estimates_of_r(case):
 FACTORS = [f"{name} = {text}" for name, text in R["factors"].items()]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("formula", R["labelled"])
 @pytest.mark.parametrize("is_inline", [False, True])
 def test_labels_that_look_like_numbers_are_fitted_as_in_r(formula, is_inline):

@@ -71,6 +71,7 @@ def near(values):
     return [value if value is None else pytest.approx(value, rel=1e-6) for value in values]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("case", R["fits"], ids=lambda case: case["formula"])
 async def test_a_fit_and_its_sequential_tests_equal_r(case):
     fit = await Sites().glm(case["formula"], family=case["family"], where=case["where"], sequential=True)

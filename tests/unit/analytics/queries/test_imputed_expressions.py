@@ -51,6 +51,7 @@ def test_an_expression_of_complete_columns_keeps_its_effect_on_an_imputed_outcom
     assert result["terms"][1]["estimate"] == pytest.approx(1, abs=0.1)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("formula", "expected"),
     [

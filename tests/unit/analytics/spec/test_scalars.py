@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.analytics.private.test_random_expressions import COLUMNS, generated
 
-pytestmark = pytest.mark.tier("ci")
+pytestmark = pytest.mark.tier("release")
 
 DESCRIBE = """
 import json, sys

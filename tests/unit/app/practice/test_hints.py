@@ -37,6 +37,7 @@ def test_a_code_stops_the_run_before_anything_is_created(tmp_path):
     assert not (tmp_path / "net").exists()
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("held_out", [True, "weight", {"latest": "weight"}])
 def test_training_and_test_sets_equal_those_of_a_clean_file(tmp_path, held_out):
     clean = scenario_in(tmp_path / "clean", coded_rows(""), held_out=held_out)
@@ -81,6 +82,7 @@ def test_hints_are_rejected_if_the_program_reads_the_files():
         with_hints(read_scenario("digits"), Hints(missing=["pixel=0"]))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", scenario_names())
 def test_built_in_scenarios_declare_their_codes(name):
     scenario = read_scenario(name)

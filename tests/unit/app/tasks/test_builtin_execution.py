@@ -19,7 +19,7 @@ ROWS = Path(__file__).parents[4] / "node/app/practice/scenarios/heart/cleveland.
 CLUSTER = {"cluster": "distributed.LocalCluster", "arguments": {"n_workers": 1}, "cpu": 1, "memory_mb": 2048}
 
 
-@pytest.mark.tier("ci")
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("compute", [{}, CLUSTER], ids=["local", "dask"])
 async def test_an_engine_runs_the_current_task_program(tmp_path, compute):
     settings = Settings.model_validate({"org": "ada", "listen": "127.0.0.1:1", "compute": compute})

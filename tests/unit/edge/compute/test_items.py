@@ -86,6 +86,7 @@ async def test_an_invalid_file_name_is_quoted_only_in_the_failures_details(tmp_p
     assert without_details(result.failure) == "The program must rename a file in `out`"
 
 
+@pytest.mark.tier("release")
 async def test_an_item_draws_the_same_numbers_in_any_process_and_other_ones_than_its_neighbours():
     draws = "[random.random(), np.random.rand(), np.random.default_rng().random(), torch.rand(1).item()]"
     early = DRAWS.format(above="import numpy as np, torch", inside="", draws=draws)

@@ -283,6 +283,7 @@ def entries(value, seen):
     return 0
 
 
+@pytest.mark.tier("release")
 async def test_nothing_stays_in_memory_of_tasks_that_have_ended(members):
     start_owner_and_lender(members)
     await members.stop("bob")

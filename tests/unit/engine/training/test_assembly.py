@@ -77,6 +77,7 @@ async def test_chunks_are_applied_before_the_last_sum_arrives(tmp_path, monkeypa
     assert applied == [16] * 8
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", ["plain", "pooled-16-bit-adam"])
 async def test_an_error_halfway_restarts_the_assembly_and_leaves_no_draft(tmp_path, monkeypatch, name):
     expected = await train(tmp_path / "small", name)

@@ -128,6 +128,7 @@ async def test_each_members_share_of_the_model_is_its_share_of_the_rows(job, nam
     assert measured == pytest.approx(shares, rel=0.01)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", AGGREGATIONS)
 @pytest.mark.parametrize("change", [3.999, -4.0, 100.0])
 async def test_the_largest_updates_fit_the_sum(job, name, change):
@@ -138,6 +139,7 @@ async def test_the_largest_updates_fit_the_sum(job, name, change):
     assert model == pytest.approx(min(change, 4.0), abs=0.01 if name.endswith("16") else 1e-5)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", ["plain", "secure"])
 async def test_parameters_buffers_and_batch_norm_statistics_equal_the_weighted_ones(job, name):
     random, rows = np.random.default_rng(0), rows_of(job)[1:]

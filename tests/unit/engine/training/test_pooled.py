@@ -57,6 +57,7 @@ async def test_selects_any_round_by_the_exact_weighted_mean(tmp_path, best, opti
         np.testing.assert_allclose(np.frombuffer(open_model(model)[1], "<f4"), sum(changes), atol=2e-3)
 
 
+@pytest.mark.tier("release")
 async def test_patience_counts_exact_scores_and_a_tie_keeps_the_earlier_model(tmp_path):
     curve = [0.800, 0.801, 0.802, 0.803, 0.803, 0.801, 0.9, 0.9, 0.9, 0.9]
     async with PooledWorld(tmp_path, curve, patience=2) as world:
@@ -101,6 +102,7 @@ async def test_a_member_that_drops_out_neither_decides_the_selection_nor_exposes
     assert (sorted(few.scores("m1")), few.job.result.training_round) == ([0, 1, 2], 5)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("damage", ["none", "deleted", "corrupt"])
 async def test_a_restarted_member_has_the_same_scores(tmp_path, damage):
     async with PooledWorld(tmp_path, [0.1, 0.4, 0.3, 0.2], minimum=4) as world:

@@ -77,6 +77,7 @@ async def test_the_minimum_counts_examples_and_not_denominators(tmp_path):
     assert (world.scores(), world.job.best) == ({}, None)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("others", "last", "options", "best"),
     [

@@ -15,6 +15,7 @@ DEADLINE_S = 5
 GATHERING = ((1, Phase.CLOSING), (2, Phase.COMMITTING))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("seed", sample(range(12), 0, 1))
 async def test_a_member_that_was_dropped_contributes_from_its_return_on(tmp_path, seed):
     rng = random.Random(seed)
@@ -75,6 +76,7 @@ async def test_requests_that_were_sent_early_in_vain_never_fill_a_link(tmp_path)
         assert world.job.current.candidates == tuple(world.orgs[:3])
 
 
+@pytest.mark.tier("release")
 async def test_nothing_is_sent_twice_to_a_member_that_avoids_a_link_that_failed_once(tmp_path):
     async with TrainingWorld(tmp_path, 4, rounds=8, progress_deadline_ms=1_000 * DEADLINE_S) as world:
         world.delay = lambda org: 0.01

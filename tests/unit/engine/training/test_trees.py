@@ -73,6 +73,7 @@ async def test_four_masked_members_grow_the_same_trees_as_one_member_with_their_
     assert all(len(tree.left) > 1 for tree in open_forest(federated)[1].trees)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("count", first_only(2, 3))
 async def test_files_and_log_lines_do_not_grow_with_the_rounds(tmp_path, count):
     async with TreeWorld(tmp_path, count, tree_recipe(n_estimators=15, held_out=True)) as world:
@@ -129,6 +130,7 @@ async def test_the_job_waits_for_a_member_that_restarts(tmp_path, number, phase)
         assert world.job.training_round == LAST
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("count", "phase"), first_only((3, Phase.REDUCING), (3, Phase.CLOSING), (2, Phase.REDUCING)))
 async def test_sums_shrink_to_the_bins_that_exist_also_after_a_restart(tmp_path, count, phase):
     async with TreeWorld(tmp_path, count, tree_recipe(n_estimators=2, max_depth=6, max_bin=256)) as world:

@@ -105,6 +105,7 @@ def test_the_split_and_the_statistics_equal_those_of_the_clean_file(tmp_path, he
     assert summarize(job, path, KEY, streamed)[1] == summarize(job, clean, KEY)[1]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("trees", [False, True])
 def test_a_dry_run_scores_the_same_as_on_the_clean_file(tmp_path, trees):
     job = document("y", trees=trees, held_out="person")

@@ -145,6 +145,7 @@ def test_tuning_rows_follow_the_jobs_split_rule(tmp_path, held_out):
         assert np.flatnonzero(is_tuning).tolist() == list(range(320, 400))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("bins", [0, 16])
 def test_an_mlp_adopts_the_scaling_of_a_narrow_column_and_keeps_its_predictions(tmp_path, bins):
     content = recipe(model={"kind": "mlp", "hidden": [8], "bins": bins})
@@ -211,6 +212,7 @@ def test_a_fine_tuned_private_model_claims_no_privacy_and_no_agreement(tmp_path)
     assert "ε" not in shown
 
 
+@pytest.mark.tier("release")
 def test_standard_errors_match_the_formulas_and_respect_groups(tmp_path):
     model = shared_model(tmp_path, recipe("binary", held_out="patient"))
     errors, expected = [], []

@@ -53,6 +53,7 @@ def test_one_positive_row_gives_the_auc_no_error():
     assert np.isnan(terms["auc"]).all()
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("classes", "is_named"), [(2, False), (2, True), (3, True)])
 def test_classification_terms_are_derivatives_of_scikit_learns_metrics(classes, is_named):
     labels, table = classified(classes)

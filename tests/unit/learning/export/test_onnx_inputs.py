@@ -70,6 +70,7 @@ def run(session, rows):
     return session.run(None, inputs)[0][:, 0].tolist()
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("column", "value"),
     [

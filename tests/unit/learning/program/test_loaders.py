@@ -186,6 +186,7 @@ def test_weighted_sampler_balances_classes_and_skips_a_rare_one(tmp_path):
     assert 0.4 < np.mean(np.array(drawn) < 8) < 0.6
 
 
+@pytest.mark.tier("release")
 def test_persistent_workers_outlive_rounds_and_validation(tmp_path):
     source = """
 class Noisy(Dataset):

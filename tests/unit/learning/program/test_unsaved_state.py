@@ -216,6 +216,7 @@ def test_a_released_job_with_unsaved_state_finishes_and_evaluates_the_file(data,
     np.testing.assert_allclose(evaluated, saved, atol=1e-6)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("case", SAVED)
 def test_an_ordinary_model_predicts_the_same_from_its_file(data, case):
     evaluated, saved = evaluated_and_saved(SAVED[case], data)

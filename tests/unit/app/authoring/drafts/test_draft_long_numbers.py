@@ -47,6 +47,7 @@ def drafted_rows(path, family=TABULAR):
     return recipe.columns[-1], read_rows(recipe, path, labelled=True, read_as=draft.read_as)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("suffix", "type_"), FORMATS, ids=str)
 @pytest.mark.parametrize(("layout", "step_s"), [("%Y%m%d", 86_400), ("%Y%m%d%H%M", 60), ("%Y%m%d%H%M%S", 1)])
 def test_dates_are_drafted_and_read_as_dates(tmp_path, layout, step_s, suffix, type_):
@@ -135,6 +136,7 @@ def test_too_many_codes_are_excluded(tmp_path):
     assert draft_from_rows(path, "died").inputs[-1].why_not.startswith("a code, not a quantity")
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("suffix", ["csv", "parquet"])
 @pytest.mark.parametrize(
     ("name", "values"),
