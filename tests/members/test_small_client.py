@@ -12,8 +12,6 @@ from tests.tools.remote_user import token_of, use_laptop
 from tests.tools.sharing import add_rows, client
 from tests.tools.small_client import Laptop, fill_in, proposed_id, write_patients
 
-pytestmark = pytest.mark.tier("release")
-
 
 @pytest.mark.real_exec
 async def test_an_analyst_drafts_from_the_catalog_and_saves_a_figure(monkeypatch, tmp_path):
@@ -38,6 +36,7 @@ async def test_an_analyst_drafts_from_the_catalog_and_saves_a_figure(monkeypatch
     assert "内科" in (folder / "fit.svg").read_text("utf-8")
 
 
+@pytest.mark.tier("release")
 @pytest.mark.real_exec
 async def test_approver_decides_on_linkages(monkeypatch, tmp_path):
     use_laptop(monkeypatch, tmp_path / "laptop")
