@@ -304,6 +304,7 @@ async def test_following_needs_an_exact_study_and_ends_with_a_stop_or_other_term
         assert (await analyst.stats.count()).json["rows"] == 61
 
 
+@pytest.mark.tier("release")
 async def test_refusing_a_followed_refresh_keeps_the_study_and_leaves_the_next_one_to_a_person(tmp_path):
     async with (
         study_cluster(2) as net,

@@ -205,6 +205,7 @@ async def test_model_remove_names_the_other_rounds_and_is_recorded(tmp_path):
                 await network.clients["m1"].purge(subject)
 
 
+@pytest.mark.tier("release")
 async def test_a_purged_script_does_not_finish_again(tmp_path):
     file, data = tmp_path / "job.toml", write_data(tmp_path / "rows.pt")
     arguments = ["--data", str(data), "--exclude", "head.*"]

@@ -247,6 +247,7 @@ async def test_a_site_that_vetoes_after_the_first_round_commits_nothing_and_leav
         assert job.training_round == 1 or "m1" not in [commitment.org for commitment in job.current.commitments]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.real_exec
 async def test_the_worker_stays_warm_survives_a_crash_and_stops_with_its_study():
     async with study_cluster(1, analyst=False) as net:

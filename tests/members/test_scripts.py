@@ -69,6 +69,7 @@ async def test_one_member_follows_the_original_script(tmp_path):
     assert version["here"]["metrics"]["loss"] == pytest.approx(expected, abs=1e-6)
 
 
+@pytest.mark.tier("release")
 async def test_excluded_layers_stay_at_their_member_through_a_restart_and_a_continuation(tmp_path):
     file, data = tmp_path / "job.toml", write_data(tmp_path / "rows.pt")
     arguments = ["--data", str(data), "--exclude", "head.*", "--exclude", "body.1.*"]

@@ -98,6 +98,7 @@ async def test_a_built_in_program(tmp_path):
     await assert_same_model(file, sorted((SCENARIOS / "digits").glob("*.parquet"))[:2])
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("is_live", [True, pytest.param(False, marks=pytest.mark.tier("release"))])
 async def test_a_script(tmp_path, is_live):
     data = [write_data(tmp_path / f"rows-{seed}.pt", seed, 100 + 200 * seed) for seed in range(2)]

@@ -50,6 +50,7 @@ async def test_a_review_shows_vetoes_and_problems_and_stores_nothing():
         assert (await pending_at(net.cluster["m1"]))["study"] == 1
 
 
+@pytest.mark.tier("release")
 async def test_an_amendment_reuses_the_data_and_choices_and_only_queried_cohorts_constrain_it():
     async with study_cluster(1, analyst=False) as net:
         first = await net.propose(SCORED)

@@ -14,6 +14,7 @@ KINDS = ("correlation", "glm", "table1")
 CORRELATION = Correlation(variables=("age", "disease"))
 
 
+@pytest.mark.tier("release")
 async def test_an_exact_study_ranks_correlates_and_fits_each_site():
     model = Glm(response=Variable(column="disease"), terms=((Variable(column="age"),),), meta_analysis=True)
     async with study_cluster(3, analyst=False) as net:

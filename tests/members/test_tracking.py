@@ -2,6 +2,8 @@
 
 import threading
 
+import pytest
+
 from node.app.daemon.tracking import tracker
 from node.app.folder.program_files import job_outputs
 from node.testing.cluster import Cluster
@@ -12,6 +14,7 @@ def has_marker(member, pattern):
     return any(member.folder.tracking.glob(pattern))
 
 
+@pytest.mark.tier("release")
 async def test_metrics_arrive_once_although_mlflow_hangs_for_the_whole_job():
     is_up = threading.Event()
     with FakeMlflow() as server:

@@ -41,6 +41,7 @@ async def start_tree_job(cluster, file, orgs):
     return proposed.id
 
 
+@pytest.mark.tier("release")
 async def test_every_view_counts_boosting_rounds_and_has_one_model(tmp_path, capsys):
     with FakeMlflow() as server:
         async with (

@@ -10,6 +10,8 @@ from tests.tools.remote_user import token_of
 from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import rows_of, study_cluster
 
+pytestmark = pytest.mark.tier("release")
+
 MOVED = """
 study <- lepton::connect(study = "registry")
 fit <- lepton::fed_glm(study, disease ~ age, binomial)
@@ -79,7 +81,6 @@ async def test_a_refresh_returns_the_versions_and_ends_queries_from_earlier_fits
             await rscript("waiting.R", **remote)
 
 
-@pytest.mark.tier("release")
 @pytest.mark.parametrize(("disclosure", "protocol"), [("exact", 6), ("guarded", 6), ("guarded", 5)])
 async def test_follow_up_queries_stop_after_an_opt_out(rscript, tmp_path, disclosure, protocol):
     # The subset leaves out only the person who opts out, so the rows used stay the same, and the others are hidden.
@@ -101,7 +102,6 @@ async def test_follow_up_queries_stop_after_an_opt_out(rscript, tmp_path, disclo
             await rscript("after.R", **remote)
 
 
-@pytest.mark.tier("release")
 async def test_rerun_of_a_propensity_analysis_equals_r_on_the_new_rows(rscript, tmp_path):
     new_rows = table("m1", [*rows_of("m1"), *rows_of("m2")])
     (tmp_path / "rows.csv").write_text(new_rows)

@@ -104,6 +104,7 @@ def test_resumed_run_repeats_only_what_has_not_passed(checkout, workers):
     assert re.findall(r"PASSED \S+::(\w+)", checkout.run(line).stdout) == ["test_b"]
 
 
+@pytest.mark.tier("release")
 def test_run_starts_with_the_longest_file_and_reports_failures_at_once(checkout):
     for name in "ab":
         checkout.write(f"tests/test_{name}.py", f"def test_it(): raise ValueError('from {name}')")
