@@ -108,5 +108,6 @@ def test_no_file_names_a_machine_or_a_registry():
 def test_every_script_runs_in_the_projects_environment():
     scripts = [path for path in (ROOT / "scripts").iterdir() if path.is_file() and os.access(path, os.X_OK)]
     assert len(scripts) >= 6
-    outside = [p.name for p in scripts if not re.search(r"^\s*environment\.enter\(\)$", p.read_text(), re.MULTILINE)]
+    enters = re.compile(r"^\s*environment\.enter\((tools=False)?\)$", re.MULTILINE)
+    outside = [path.name for path in scripts if not enters.search(path.read_text())]
     assert outside == []

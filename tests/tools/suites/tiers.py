@@ -38,6 +38,9 @@ def tiers_of_file(path: Path, default: str) -> set[str]:
     text = path.read_text()
     # Helpers such as `tests.tools.variants` mark tests of other files for the release tier.
     tiers = {RELEASE, *_MARKER.findall(text)}
+    if not tiers.issubset(TIERS):
+        # Every run must collect a file with a misspelt tier, and so report it.
+        return set(TIERS)
     if not _MODULE_MARKER.search(text):
         tiers.add(default)
-    return tiers & set(TIERS)
+    return tiers

@@ -84,9 +84,9 @@ def test_files_of_later_tiers_are_not_imported(checkout):
     assert "2 errors" in checkout.run("--suite ci -n0").stdout
 
 
-@pytest.mark.parametrize("marker", ['TIER("slow")', 'TIER("c" + "i")'])
+@pytest.mark.parametrize("marker", ['pytestmark = TIER("CI")', '@TIER("c" + "i")'])
 def test_tier_that_the_text_does_not_show_is_rejected(checkout, marker):
-    checkout.write("tests/unit/test_it.py", f"import pytest\n@{marker}\ndef test_it(): ...")
+    checkout.write("tests/unit/test_it.py", f"import pytest\n{marker}\ndef test_it(): ...")
 
     run = checkout.run("-n0")
 
