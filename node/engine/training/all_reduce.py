@@ -15,8 +15,8 @@ Invariants:
   never left its reducer, and cannot be compared with its replacement.
 - A final sum survives the loss of its reducer. The backup has the reducer's leaves, and each other contributor serves
   its own once it has itself failed to fetch the sum. Integer addition is exact, so the backup gets the same root.
-- Even a small model is split among all participants, so that no reducer sees whole updates. Leaves are padded with
-  secret values, because a short sum could otherwise be guessed from its root.
+- Even a small model is split among all participants, so that no reducer sees whole updates, unless there are only two
+  contributors or one leaf. Leaves are padded with secret values, or a short sum could be guessed from its root.
 
 What a failure discards:
 

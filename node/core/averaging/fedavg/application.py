@@ -18,7 +18,8 @@ Two members get the same model because all of these hold:
 - Local training need not be reproducible, because each update is computed once, by its owner, and then committed to.
 
 If a member nevertheless gets another digest than the quorum, it continues from the quorum's model. Like a member that
-was down, it downloads that file and verifies it against the ledger.
+was down, it downloads that file and verifies it against the ledger. If no digest can reach a quorum, as after one
+mismatch in a secure job of three, the job fails.
 
 The base is never modified. After an error or a crash, the caller discards the partly written output, and applies the
 sums to the same base again.

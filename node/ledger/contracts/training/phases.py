@@ -19,13 +19,14 @@ Invariants:
 
 - All ranges have the same contributors. Dropping a candidate starts a new *attempt*, in which all sums are recomputed.
 - From `CLOSING` on, the contributors never change. Two sums that differ by one member would reveal its update.
-- A round closes with at most one model, because a quorum is a majority and only a member's first report counts.
+- A round closes with at most one model, because a quorum is a majority and only a member's first model counts.
 - Dropping another member takes a quorum of `late` reports, or `missing` reports from more than a third of the cohort.
   If a single reducer cannot get a member's leaves, either could be at fault. So both stay, and the range moves to a
-  third member (`pass-on`) if the job can spare a reducer.
+  third member (`pass-on`) if the job can spare a reducer. One report suffices for a member that has left the network.
 
 When a member dies, the round continues only if the others still form a quorum, and otherwise waits. A secure job has a
-`minimum` of at least three, so it needs a cohort of four to continue without one member. In a cohort of four or more:
+`minimum` of at least three, so it needs a cohort of four to continue without one member. With three, the others can
+still drop it as `missing`, but then wait in `COMMITTING` for its return. In a cohort of four or more:
 
 - Before it has committed, it is reported `late` and dropped. The other commitments stand.
 - After it has committed, it is dropped in `REDUCING` if its sum is `late` or its leaves or shares are `missing`. That
