@@ -12,7 +12,7 @@ import venv
 import zipfile
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
+from importlib.metadata import distribution
 
 import pytest
 
@@ -89,7 +89,8 @@ def home(tmp_path):
     home = tmp_path / "venv"
     venv.EnvBuilder(symlinks=True).create(home)
     (packages,) = home.glob("lib/*/site-packages")
-    (packages / "pip").symlink_to(Path(importlib.util.find_spec("pip").origin).parent)
+    # Looking for the module would make setuptools unload distutils, with a warning.
+    (packages / "pip").symlink_to(distribution("pip").locate_file("pip"))
     return home
 
 
