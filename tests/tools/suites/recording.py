@@ -7,7 +7,7 @@ import timeit
 from collections import defaultdict
 from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
-from statistics import median
+from statistics import fmean
 
 import execnet
 import psutil
@@ -15,8 +15,8 @@ import pytest
 
 from tests.tools.suites import durations, reaper
 
-REFERENCE_WORK_S = 0.0023
-"""The CPU time of `time_fixed_work` on the slow machine for which the budgets are set."""
+REFERENCE_WORK_S = 0.005
+"""The mean of `time_fixed_work` on the slow machine for which the budgets are set, while both cores are busy."""
 
 
 def time_fixed_work() -> float:
@@ -93,5 +93,6 @@ class Recorder:
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         if not self._cpu_s or self._finished < session.testscollected:
             return
-        speed = REFERENCE_WORK_S / median(self._fixed_work_s)
+        # Virtual cores can alternate between two speeds. The median would jump from one to the other.
+        speed = REFERENCE_WORK_S / fmean(self._fixed_work_s)
         durations.update(self._sections, {entry: cpu_s * speed for entry, cpu_s in self._cpu_s.items()})
