@@ -194,6 +194,7 @@ async def test_a_pool_takes_no_more_than_its_size(engine):
     assert at_once[0][0][0] < at_once[1][-1][1]
 
 
+@pytest.mark.tier("release")
 async def test_a_new_program_takes_the_place_of_idle_processes(engine):
     for number in range(4):
         found = await results(engine, program(f"time.sleep(0.1); return {number}"), range(4))

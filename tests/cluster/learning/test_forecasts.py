@@ -120,6 +120,7 @@ def test_predictions_keep_the_order_of_an_unsorted_log(log, train):
     assert shuffled == by_key(predicted(sorted(log, key=lambda row: row["time"])))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("known", [[], ["x"]])
 def test_future_steps_equal_the_later_predictions_from_the_whole_log(log, train, known):
     train(log, history=HISTORY | {"known": known})
@@ -203,6 +204,7 @@ def test_classifier_is_compared_by_auc(train):
     assert rules == {"last_value": {"auc": last}, "seasonal": {"auc": 1}}
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("command", ["predict", "evaluate"])
 @pytest.mark.parametrize(("hours", "is_short"), [(24, True), (25, False)])
 def test_short_log_gets_a_warning(log, train, command, hours, is_short):
@@ -248,6 +250,7 @@ def test_commands_say_when_the_model_loses(log, train, tmp_path, command):
     assert output.count("--model linear") == 1
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("model", ["linear", "trees"])
 def test_draft_follows_a_drifting_series(model):
     values = np.arange(400) / 10 + np.random.default_rng(0).normal(size=400)

@@ -335,6 +335,7 @@ while request := read_request(sys.stdin.buffer):
 """
 
 
+@pytest.mark.tier("release")
 async def test_beyond_the_maximum_the_job_idle_longest_gives_way_and_busy_ones_do_not(data):
     learner = ProcessLearner(A, command=[sys.executable, "-c", ANSWERING])
     jobs = [Digest(bytes([number]) * 32) for number in range(PROCESSES_MAX + 1)]

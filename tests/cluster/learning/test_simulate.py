@@ -125,6 +125,7 @@ def test_a_breakpoint_stops_at_its_site_and_an_exception_has_its_traceback(write
     assert json.loads(ended.stdout)["error"].startswith("south failed in round 2: The script failed: ZeroDivisionError")
 
 
+@pytest.mark.tier("release")
 def test_an_error_after_the_last_round_keeps_the_result_and_the_warnings(write_script, tmp_path):
     (tmp_path / "train.py").write_text(SCRIPT.replace("INSIDE", "pass") + "1 / 0")
     (tmp_path / "north.pt").rename("north")
@@ -168,6 +169,7 @@ def job_file(table, job):
     return file
 
 
+@pytest.mark.tier("release")
 def test_a_table_is_split_by_a_column_and_compared_with_baselines(table, tmp_path):
     file, out = job_file(table, tree_job(rounds=6)), tmp_path / "model.safetensors"
 

@@ -88,6 +88,7 @@ def test_a_draft_refuses_what_must_not_depend_on_a_sum(sites, tmp_path, line, me
         draft(tmp_path, SMALL.replace("LINE", line), sites[0])
 
 
+@pytest.mark.tier("release")
 def test_a_member_names_a_parameter_whose_dependence_the_draft_missed(sites, tmp_path):
     text = SMALL.replace("LINE", "np.load(lepton.data_path())\nmodel.bias.data.fill_(float(n == 8))")
     (tmp_path / "train.py").write_text(text.replace("    pass", "    model.weight.data += 0.1"))

@@ -26,10 +26,10 @@ class Budget:
 
     total_minutes: float
     overhead_minutes: float
-    """What the record doesn't show: collection and idle cores, and in CI also installation and `scripts/check`."""
+    """What the record doesn't show: collection and idle cores, and in CI also `scripts/check` and the setups."""
 
 
-BUDGETS = {QUICK: Budget(total_minutes=5, overhead_minutes=1.5), CI: Budget(total_minutes=60, overhead_minutes=14)}
+BUDGETS = {QUICK: Budget(total_minutes=5, overhead_minutes=2.2), CI: Budget(total_minutes=60, overhead_minutes=12)}
 
 
 def read() -> Record:

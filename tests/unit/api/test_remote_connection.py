@@ -228,6 +228,7 @@ def all_commands():
             yield (name,) if subcommand is None else (name, subcommand)
 
 
+@pytest.mark.tier("release")
 def test_every_other_command_says_that_it_needs_the_server(laptop):
     listed = {(name, one)[: 1 + bool(one)] for name, group in remote_commands().items() for one in group or [""]}
     commands, url = set(all_commands()), "https://north.example"

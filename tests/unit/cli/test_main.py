@@ -153,6 +153,7 @@ def test_words_that_a_terminal_sent_in_another_encoding_are_refused_in_one_sente
     assert line.startswith("lepton: 'Z\\udcfcrich' is not UTF-8")
 
 
+@pytest.mark.tier("release")
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root becomes another user")
 @pytest.mark.parametrize(("mode", "code"), [(0o700, 1), (0o755, 2)])
 def test_another_user_hears_whose_the_member_is_and_not_that_its_daemon_does_not_run(tmp_path, mode, code):

@@ -54,6 +54,7 @@ def test_a_model_is_named_by_its_job_or_by_its_file_and_not_by_both(names):
     assert "3f9a/7" in str(done.exception)
 
 
+@pytest.mark.tier("release")
 def test_without_the_package_onnx_the_export_says_how_to_get_it(tmp_path):
     words = ["lepton", "model", "export", "3f9a", "--out", str(tmp_path / "model.onnx")]
     without = f"import sys; sys.modules['onnx'] = None; sys.argv = {words!r}; from node.cli import main; main()"

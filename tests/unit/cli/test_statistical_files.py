@@ -98,6 +98,7 @@ def test_code_1_stays_the_event_although_its_label_sorts_first(query):
     assert fits[0]["terms"] == fits[1]["terms"]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("table", ["rows.sav", "rows.dta", "rows.sas7bdat", "rows.xpt"])
 def test_schema_draft_has_variable_labels_and_conversion_equals_the_csv(table):
     run("schema", "new", table, "--out", "schema.toml")
@@ -136,6 +137,7 @@ def fitted(formula, table, *options):
     return [term["estimate"] for term in fit["terms"]]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("labels", "event"),
     [

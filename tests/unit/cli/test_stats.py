@@ -132,6 +132,7 @@ def test_a_result_displays_and_converts_to_a_data_frame(monkeypatch):
     assert (rows[0][1], len(rows[0])) == (sum(row[2] == "control" for row in ROWS), len(columns))
 
 
+@pytest.mark.tier("release")
 def test_the_commands_start_without_numpy_and_run_without_torch():
     program = (
         "import sys, node.cli.statistics.stats, node.cli.studies.actions, node.cli.main\n"

@@ -182,6 +182,7 @@ STORED = [
 ]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("kind", "type_"), STORED, ids=str)
 def test_generated_numbers_are_read_alike_in_every_type(tmp_path, kind, type_):
     source = random.Random(f"{kind} {type_}")

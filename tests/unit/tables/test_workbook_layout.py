@@ -211,6 +211,7 @@ def test_the_last_hints_choose_the_cells():
     assert cell_choice(["day-first", "visible-rows"]) == ("", "", True)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("seed", range(20))
 def test_equivalent_xml_gives_the_same_table(path, seed):
     wards = ["Day clinic", "a & <b>", "東京 🏥", "x_y"]

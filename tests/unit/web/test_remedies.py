@@ -48,6 +48,7 @@ def test_an_absent_column_can_be_omitted(tmp_path, column):
     assert read(omit=[control.text]).frame.rows == 10
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("cell", ["haemolyt.", "TEXT", "x=y", "see --omit age"])
 @pytest.mark.parametrize("column", COLUMNS)
 def test_a_text_among_numbers_can_be_declared_missing(tmp_path, column, cell):

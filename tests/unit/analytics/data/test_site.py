@@ -149,6 +149,7 @@ def test_omitted_column_flags_the_cohorts_that_need_it():
     assert [site.select(Count(cohort=name)).frame.has_dropped for name in ("all", "c")] == [False, True]
 
 
+@pytest.mark.tier("release")
 def test_used_cohort_keeps_its_rows_whatever_is_used_later():
     plan = plan_of(COLUMNS, c={"complete": ["bp"]}, **{f"from{age}": where(f"age >= {age}") for age in range(21, 30)})
     plans, history = [plan, amend(plan, k=3), amend(plan, k=8)], []

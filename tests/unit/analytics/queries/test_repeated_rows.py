@@ -173,6 +173,7 @@ def test_new_syntax_is_not_sent_before_protocol_6():
             computation_for(Analysis(PLAN, query, ("a", "b"), version=3))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("term", ["cluster({})", "(1 | {})"])
 @pytest.mark.parametrize(
     ("group", "warns"), [("lab", True), ("visit", True), ("site:lab", False), ("ward", False), ("id", False)]

@@ -44,6 +44,7 @@ def test_each_kind_is_shipped_letter_by_letter():
     assert not is_builtin(WorkProgram("search", builtin_programs()["search"].source + " "))
 
 
+@pytest.mark.tier("release")
 def test_statistics_of_four_hospitals_come_close_to_those_of_all_rows():
     told = [statistics.run(None, str(path), {"files": {}}) for path in HOSPITALS]
 

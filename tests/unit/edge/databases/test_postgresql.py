@@ -220,6 +220,7 @@ def test_connection_errors_name_no_part_of_the_url(postgres, database):
             assert error.value.__suppress_context__
 
 
+@pytest.mark.tier("release")
 def test_connection_lost_halfway_is_an_error(postgres, database):
     def disconnect(rows):
         if rows:

@@ -313,6 +313,7 @@ def test_an_adding_outlives_errors_that_pass_and_tells_those_that_stay(tmp_path:
         vault.add(looked, "other", place=PLACE, **WORDS)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.usefixtures("no_retries")
 def test_a_connection_that_breaks_in_mid_adding_loses_nothing(tmp_path: Path, s3: S3) -> None:
     vault = make_vault(tmp_path)
@@ -457,6 +458,7 @@ def test_an_emptied_object_is_damaged(s3, restricted):
     assert [problem.chunk for problem in vault.verify(version)] == [1]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.usefixtures("no_retries")
 def test_a_version_keeps_its_endpoint_and_an_older_record_uses_the_configured_one(tmp_path, s3, monkeypatch):
     vault = make_vault(tmp_path)
@@ -537,6 +539,7 @@ make_vault(folder).add(open_source(folder / "rows.npz"), "rows", place=str(folde
 """
 
 
+@pytest.mark.tier("release")
 def test_what_a_killed_adding_left_elsewhere_is_found_by_its_list(tmp_path: Path) -> None:
     vault, place = make_vault(tmp_path), tmp_path / "else"
     first = vault.add(open_source(rows(tmp_path, 10)), "rows", place=str(place), **WORDS)

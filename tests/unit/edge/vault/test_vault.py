@@ -354,6 +354,7 @@ def test_an_interrupted_adding_leaves_no_version_and_is_swept(tmp_path: Path) ->
     assert len(chunk_files(vault)) == len(version.digests)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("place", [None, "elsewhere"])
 def test_an_adding_that_is_interrupted_at_its_very_end_keeps_what_its_record_names(
     tmp_path: Path, place: str | None

@@ -365,6 +365,7 @@ async def test_a_retry_whose_earlier_results_were_deleted_combines_nothing(membe
     assert end["error"] is not None
 
 
+@pytest.mark.tier("release")
 async def test_combine_gets_the_files_and_floats_of_a_task_and_its_retry(members, tmp_path):
     source = f"""
 import datetime, math, os

@@ -39,6 +39,7 @@ async def test_a_member_that_vanishes_in_any_phase_stops_nobody(tmp_path, victim
         assert world.record(1).candidates == (tuple(world.orgs) if (number, phase) >= (1, Phase.CLOSING) else others)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("number", "phase"), PHASES)
 async def test_a_member_that_vanishes_delays_the_job_by_one_deadline(tmp_path, number, phase):
     async with TrainingWorld(tmp_path, 4, progress_deadline_ms=60_000) as world:
@@ -119,6 +120,7 @@ async def test_a_member_that_vanishes_after_its_report_while_one_lacks_its_leave
         await world.finished()
 
 
+@pytest.mark.tier("release")
 async def test_a_training_round_waits_for_two_that_vanish_with_their_sums_and_goes_on_when_they_are_back(tmp_path):
     async with TrainingWorld(tmp_path, 7, rounds=1) as world:
         gone = [world.members[world.orgs[at]] for at in (2, 5)]
@@ -148,6 +150,7 @@ async def test_a_result_whose_reducer_has_no_link_is_made_again_long_before_the_
         assert len(notes) < 60, "a fault that repeats itself is told once"
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("number", "phase"), [(0, Phase.COMMITTING), *PHASES])
 async def test_a_participant_that_leaves_the_network_in_any_phase_does_not_stop_the_others(tmp_path, number, phase):
     async with TrainingWorld(tmp_path, 3) as world:
@@ -166,6 +169,7 @@ async def test_a_participant_that_leaves_the_network_in_any_phase_does_not_stop_
         assert world.record(2).candidates == (m0, m1)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("number", "phase"), PHASES)
 async def test_a_participant_that_leaves_the_job_in_any_phase_does_not_stop_the_others(tmp_path, number, phase):
     async with TrainingWorld(tmp_path, 3, rounds=3) as world:

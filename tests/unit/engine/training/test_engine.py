@@ -173,6 +173,7 @@ async def test_no_scale_that_a_job_asks_for_makes_an_update_longer_than_its_memb
         assert np.linalg.norm(parameters_of(world, await world.finished())) <= 0.3
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("count", [1, 2, 3, 5])
 async def test_other_numbers_of_members_work(tmp_path, count):
     async with TrainingWorld(tmp_path, count) as world:

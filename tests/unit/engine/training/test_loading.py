@@ -63,6 +63,7 @@ async def test_a_job_that_would_fail_without_a_missing_file_waits_for_it(tmp_pat
         await world.finished()
 
 
+@pytest.mark.tier("release")
 async def test_a_job_does_not_wait_for_a_missing_file_forever(tmp_path):
     async with paced(tmp_path, 2) as world:
         world.members["m1"].rows.error = MISSING
@@ -97,6 +98,7 @@ async def test_a_slow_load_is_kept_and_delays_one_round_only(tmp_path, is_restar
         assert (slow.learner.loads, slow.engine.status()["notes"]) == (1, [])
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("slow", "minimum"), [(4, 2), (1, 4)])
 async def test_a_job_that_would_fail_without_slow_members_waits_for_them(tmp_path, slow, minimum):
     async with paced(tmp_path, rounds=1, minimum=minimum) as world:
@@ -107,6 +109,7 @@ async def test_a_job_that_would_fail_without_slow_members_waits_for_them(tmp_pat
         assert world.record(1).candidates == tuple(world.orgs)
 
 
+@pytest.mark.tier("release")
 async def test_a_load_that_hangs_is_stopped_reported_and_retried(tmp_path):
     async with paced(tmp_path, takes_s=100) as world:
         stuck = world.members["m0"]

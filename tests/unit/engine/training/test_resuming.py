@@ -76,6 +76,7 @@ async def test_a_secure_round_resumes_with_the_member(tmp_path, request_type):
         assert len(cut.received) > 1
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("protocol", "repeats"), [(3, 1), (2, 2)])
 async def test_a_start_file_resumes_once_every_member_supports_that(tmp_path, protocol, repeats, file_type):
     async with StartWorld(tmp_path, 3, protocol=protocol, minimum=3) as world:
@@ -99,6 +100,7 @@ async def test_a_start_file_resumes_once_every_member_supports_that(tmp_path, pr
         assert (ModelTailRequest.TAG in tags) == (protocol == 3)
 
 
+@pytest.mark.tier("release")
 async def test_a_model_download_resumes_after_its_round_has_regrouped(tmp_path, file_type):
     async with secure_world(tmp_path, 3, length=1_200_000) as world:
         member = world.members[VICTIM]

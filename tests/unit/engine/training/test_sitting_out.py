@@ -143,6 +143,7 @@ async def test_a_round_that_needs_the_member_pauses_and_says_why(tmp_path, kind,
             assert note in approvals.notes(world.job)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("kind", "number", "fault"),
     [
@@ -271,6 +272,7 @@ async def test_an_update_trained_on_a_stale_ledger_is_never_served(tmp_path):
         assert served == []
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", KINDS)
 async def test_an_update_lost_after_the_contributors_are_final_still_counts(tmp_path, kind):
     async with world_of(tmp_path, kind, minimum=4) as world:

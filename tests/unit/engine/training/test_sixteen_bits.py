@@ -195,6 +195,7 @@ async def test_cosine_annealing_with_warm_restarts_loses_nothing(tmp_path):
         assert np.abs(changes(world, 21) - means(world)[20:]).max() < 1e-3
 
 
+@pytest.mark.tier("release")
 async def test_a_thousandfold_jump_discards_one_round_with_a_warning(tmp_path):
     async with running(tmp_path, JUMP) as world:
         await world.finished()
@@ -234,6 +235,7 @@ async def test_small_updates_get_a_warning_whose_advice_works(tmp_path, max_upda
     assert (np.linalg.norm(model - exact) > 0.01 * np.linalg.norm(exact)) == is_drowned
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("norm_max", "is_sent"), [(0.01, True), (0.001, False)])
 async def test_a_stored_update_is_measured_without_its_rounding(tmp_path, norm_max, is_sent):
     async with running(tmp_path, [np.repeat([1.0, 1e-3], [10, 4_990])], norm_max=0.01) as world:
@@ -247,6 +249,7 @@ async def test_a_stored_update_is_measured_without_its_rounding(tmp_path, norm_m
     assert ("m1" in world.record(1).candidates) == is_sent
 
 
+@pytest.mark.tier("release")
 async def test_buffers_and_batch_norm_statistics_are_as_precise_as_in_a_32_bit_job(tmp_path):
     statistics = {f"norm.running_mean{BUFFER_SUFFIX}": 600, f"norm.running_var{VARIANCE_SUFFIX}": 600}
     sizes, models = {"a": 2_000, f"ema{BUFFER_SUFFIX}": 300} | statistics | {"z": 2_000}, []

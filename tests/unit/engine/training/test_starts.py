@@ -49,6 +49,7 @@ async def test_the_file_is_fetched_at_approval_so_the_proposer_may_be_offline_la
         assert [stored(world, org) for org in ("m1", "m2", "m3")] == [[]] * 3
 
 
+@pytest.mark.tier("release")
 async def test_a_job_waits_for_an_offline_proposer_without_blocks_and_says_why(tmp_path):
     async with StartWorld(tmp_path) as world:
         world.stage("m0")

@@ -145,6 +145,7 @@ async def test_sums_shrink_to_the_bins_that_exist_also_after_a_restart(tmp_path,
         assert 0 < max(sizes) < 3 * world.job.length / count / 2
 
 
+@pytest.mark.tier("release")
 async def test_a_worker_that_dies_is_replaced(tmp_path):
     async with TreeWorld(tmp_path, 2) as world:
         learner = world.members["m1"].learner
@@ -338,6 +339,7 @@ async def first_model(folder):
         return await world.finished()
 
 
+@pytest.mark.tier("release")
 async def test_a_job_continues_from_its_proposers_model(tmp_path):
     start = await first_model(tmp_path / "first")
 

@@ -161,6 +161,7 @@ def test_a_held_out_column_with_few_groups_is_dealt_by_row_with_a_note(tmp_path,
     assert "overstates the scores" in notes[0]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("leaks", "fields", "warns"), [(True, {}, True), (False, {}, False), (True, SERIES, False)])
 def test_a_dry_run_warns_if_its_random_split_overstates_the_score(tmp_path, leaks, fields, warns):
     trial = try_job(encoded(**fields), log(tmp_path, 30, leaks=leaks), 6)

@@ -112,6 +112,7 @@ def test_summary_and_features_equal_those_of_loaded_rows(tmp_path, name, fields)
     np.testing.assert_array_equal(matrix(table, features), matrix(expected, features))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("changes", "message"),
     [

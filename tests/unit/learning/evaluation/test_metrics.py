@@ -29,6 +29,7 @@ def test_area_and_accuracy_are_scikit_learns(pairs):
         assert found.auc is None
 
 
+@pytest.mark.tier("release")
 def test_the_areas_error_is_how_far_draws_of_so_many_rows_spread():
     # Exponential scores, for which the formula is exact: positives exceed negatives with probability 4 / 5.
     chance, positives, negatives = np.random.default_rng(1), 20, 60

@@ -290,6 +290,7 @@ REORDERED = {
 }
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("case", REORDERED)
 def test_predictions_and_groups_stay_with_their_examples(tmp_path, case):
     # Full batches, ids that do not depend on the order, and one group for each block make the results comparable.

@@ -336,6 +336,7 @@ def test_an_outlier_among_the_validation_rows_only_raises_the_validation_loss():
     assert forest.validation_loss[-1] == pytest.approx(1e30 / np.sqrt(120))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("task", TASKS)
 @pytest.mark.parametrize("pipeline", [True, False])
 def test_a_perfect_fit_does_not_overflow(task, pipeline):

@@ -126,6 +126,7 @@ def test_a_column_that_is_left_out_is_taken_in_by_removing_the_marks(table, tmp_
     assert json.loads(terms.recipe)["columns"][0] == {"kind": "numeric", "name": "patient"}
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("label", "declared"),
     [

@@ -76,6 +76,7 @@ def test_every_mark_is_drafted_and_read_as_yes(tmp_path, mark, suffix):
     assert read_site(file_source(path), study.plan).frame.codes["smoker"].tolist() == SMOKES.tolist()
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("suffix", ["xlsx", "jsonl"])
 @pytest.mark.parametrize("mark", [1, True, "x"])
 def test_other_formats(tmp_path, mark, suffix):

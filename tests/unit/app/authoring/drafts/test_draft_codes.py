@@ -131,6 +131,7 @@ def test_unique_ids_keep_row_level_privacy(tmp_path):
     assert "unit" not in toml_of(draft, epsilon=4)["privacy"]
 
 
+@pytest.mark.tier("release")
 def test_the_printed_next_step_runs_with_the_hints_of_the_draft(tmp_path):
     path = table(tmp_path, age=coded(AGES, 555), dose=coded(AGES, 999), y=AT % 7 % 2)
     out, hints = tmp_path / "job.toml", ["--missing", "age=555", "--real", "dose=999"]

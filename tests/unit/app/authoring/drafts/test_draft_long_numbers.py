@@ -98,6 +98,7 @@ def test_a_date_is_no_label(tmp_path):
         draft_from_rows(write(tmp_path, "x", written("%Y%m%d")), "x")
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("suffix", "type_"), FORMATS, ids=str)
 @pytest.mark.parametrize(
     "codes",

@@ -41,6 +41,7 @@ def test_a_draft_learns_peaks_in_a_numeric_column(tmp_path):
     assert r_squared(write(tmp_path, hour=hours, y=rides), 5) > 0.9
 
 
+@pytest.mark.tier("release")
 def test_a_draft_learns_from_the_weekday_and_hour_of_a_time(tmp_path):
     rng = np.random.default_rng(0)
     times = [datetime(2024, 1, 1) + timedelta(minutes=int(step)) for step in rng.integers(500_000, size=1_000)]
