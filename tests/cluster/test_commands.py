@@ -307,6 +307,7 @@ def test_data_in_the_vault_is_found_damaged_by_chunk_and_written_back(pair):
     assert "2 chunks" in pair.raised("east", "data", "verify")
 
 
+@pytest.mark.tier("release")
 def test_a_job_from_proposal_to_predictions(pair):
     file = pair.root / "job.json"
     file.write_text(json.dumps({"name": "illness", "purpose": "tests", "rounds": 1, "recipe": RECIPE}))

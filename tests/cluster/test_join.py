@@ -5,8 +5,9 @@ import pytest
 from node.edge.storage import write_atomically
 from node.edge.transport import free_port
 
+pytestmark = pytest.mark.tier("release")
 
-@pytest.mark.tier("release")
+
 @pytest.mark.timeout(240)
 async def test_cards_are_handed_in_over_the_network(tmp_path, tools):
     site = tools.Site(tmp_path, ["a", "b"])

@@ -10,6 +10,8 @@ from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts.sharing import Register
 
+pytestmark = pytest.mark.tier("release")
+
 KINDS = ("node", "tls", "data", "organisation")
 ROTATED = "b"
 FIELDS = {"node": "node_key", "tls": "certificate_sha256", "data": "data_key", "organisation": "organisation_key"}

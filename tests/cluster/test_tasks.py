@@ -11,7 +11,7 @@ from node.api.shapes import Lease, Offer, Task, TaskResult
 from node.app.practice.plan import member_names, partition_rows, read_scenario, write_job
 from node.cli.main import lepton
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.usefixtures("forked_tasks")]
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(600), pytest.mark.usefixtures("forked_tasks")]
 
 ITEMS = 8
 PURPOSE = "heart research"

@@ -12,6 +12,8 @@ from tests.tools.differential.cases import draw
 from tests.tools.differential.compare import compare
 from tests.tools.differential.observe import as_a_job
 
+pytestmark = pytest.mark.tier("release")
+
 DEFAULT_SEEDS = 2
 
 

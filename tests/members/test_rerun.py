@@ -16,6 +16,8 @@ from tests.members.test_private_clients import private_study, spent_percent
 from tests.members.test_remote import server
 from tests.tools.remote_user import command, token_of, use_laptop
 
+pytestmark = pytest.mark.tier("release")
+
 STUDY = """
 name = "wards"
 purpose = "research"
@@ -106,7 +108,6 @@ async def test_a_remote_analyst_repeats_last_months_queries_on_the_new_rows(monk
         assert f"study show {last[:8]}" in await command("study", "show", first, **login)
 
 
-@pytest.mark.tier("release")
 async def test_a_private_study_shows_the_cost_first_and_spends_nothing_unless_it_covers_all(tmp_path):
     questions = []
 

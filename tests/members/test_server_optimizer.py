@@ -11,7 +11,7 @@ import safetensors.numpy
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 
-pytestmark = pytest.mark.usefixtures("forked_programs")
+pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
 
 JOB = {
     "name": "Adam",

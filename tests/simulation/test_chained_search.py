@@ -40,6 +40,7 @@ SEALED_FOUND_BY = {
 }
 
 
+@pytest.mark.tier("release")
 def test_chained_sums_survive_random_faults():
     reached = sum(map(run, range(40)), Counter())
     assert reached.keys() >= {

@@ -6,6 +6,8 @@ from tests.tools.task_members import TaskMembers
 from tests.tools.task_search import search
 from tests.tools.variants import sample
 
+pytestmark = pytest.mark.tier("release")
+
 
 @pytest.mark.parametrize("seed", sample(range(1, 61), 1, 2, 3, 4))
 async def test_a_task_with_faults_and_retries_equals_a_plain_loop(seed, tmp_path, monkeypatch):

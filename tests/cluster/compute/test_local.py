@@ -85,6 +85,7 @@ async def test_an_item_that_fails_gets_its_reason_and_the_others_go_on(engine, b
     assert [found[0].failure, found[2].failure] == [None, None]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("loop", ["pass", "print('x' * 1000)"])
 async def test_an_endless_item_times_out_and_the_others_go_on(engine, tmp_path, skip_time, loop):
     source = program(f"if item == 2: open({str(tmp_path / 'started')!r}, 'w').close()\nwhile item == 2: {loop}")
@@ -166,6 +167,7 @@ async def test_split_and_combine(engine):
     assert (split.value, combined.value, as_they_are.value) == ([0, 1, 2], 3, [1, 2])
 
 
+@pytest.mark.tier("release")
 async def test_a_cancelled_range_leaves_nothing_and_makes_room(engine):
     begun = asyncio.Event()
     source = program("return None if item else time.sleep(600)")

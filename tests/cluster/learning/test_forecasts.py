@@ -137,6 +137,7 @@ def test_future_steps_equal_the_later_predictions_from_the_whole_log(log, train,
         assert "needs the future values of x" in refusal("model", "predict", *MODEL, "--future")
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("zone", "step", "horizon", "last", "expected"),
     [
@@ -284,6 +285,7 @@ def notes_on(rows, **options):
     return "\n".join(notes)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("future", [False, True])
 def test_label_history_is_checked_for_codes_and_units(log, train, future):
     train(log, 1)
@@ -358,6 +360,7 @@ def test_bad_options_are_explained(log, train):
     assert "has no y to forecast from" in refusal("model", "predict", *MODEL, "--future")
 
 
+@pytest.mark.tier("release")
 def test_scenario_scores_its_test_period_with_history(tmp_path):
     scenario = read_scenario("traffic")
     (share,) = partition_rows(scenario, member_names(scenario, 1), tmp_path, 0)

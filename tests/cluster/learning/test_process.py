@@ -165,6 +165,7 @@ async def test_a_killed_process_is_told_and_replaced(learner, data):
     assert learner.process_id(JOB) != process
 
 
+@pytest.mark.tier("release")
 async def test_exceeding_the_memory_limit_is_reported_and_the_next_request_gets_a_new_process(data):
     learner = ProcessLearner(A, memory_mb=700)
     plan = await prepared(learner, data, recipe([4096, 6000], optimiser="adam", momentum=0, epochs=1000))

@@ -91,6 +91,7 @@ def test_a_script_that_also_runs_under_plain_python_is_drafted_that_way(script, 
     assert tomllib.loads((tmp_path / "job.toml").read_text())["recipe"]["model"]["config"]["torchrun"] == "optional"
 
 
+@pytest.mark.tier("release")
 def test_a_script_that_starts_its_own_group_has_the_same_tensors_on_two_ranks(script, tmp_path):
     (data := tmp_path / "rows.txt").write_text("1")
     script.write_text(OWN_GROUP)

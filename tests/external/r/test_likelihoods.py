@@ -17,6 +17,8 @@ from tests.external.r.test_studies import SITES, cluster, until_height  # noqa: 
 from tests.tools.memory_queries import InMemory
 from tests.tools.remote_user import token_of
 
+pytestmark = pytest.mark.tier("release")
+
 HERE = Path(__file__).parent
 CODED = ("ill", "low", "smoke", "ht", "race", "ftv", "period")
 """The columns of numbers that are declared as categorical."""
@@ -56,7 +58,6 @@ async def test_model_is_within_a_thousandth_of_a_standard_error_of_r(reference, 
     assert_equals_r(await fit_case(stats, case), r)
 
 
-@pytest.mark.tier("release")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("data", sorted({case["data"] for case in CASES}))
 async def test_models_on_four_daemons_are_within_a_thousandth_of_a_standard_error_of_r(
@@ -121,7 +122,6 @@ def assert_equals_r(fit, r):
         assert fit["terms"][1]["p"] == pytest.approx(r["p"], rel=1e-2, abs=0)
 
 
-@pytest.mark.tier("release")
 @pytest.mark.timeout(600)
 async def test_the_r_client_fits_each_model_on_four_daemons(cluster, rscript, tmp_path):  # noqa: F811
     (tmp_path / "cases.json").write_text("[]")

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.tier("release")
+
 SETUP = """
 library(lepton)
 library(survival)
@@ -115,7 +117,6 @@ expect_error(logLik(fit, REML = FALSE), "update")
 }
 
 
-@pytest.mark.tier("release")
 @pytest.mark.parametrize("name", HABITS)
 async def test_the_usual_calls_equal_r_or_are_refused(rscript, tmp_path, name):
     (tmp_path / "habits.R").write_text(SETUP + HABITS[name])
@@ -129,7 +130,6 @@ async def test_a_rehearsal_equals_r_and_applies_the_rules(rscript, tmp_path):
     await rscript("rehearsal.R", COMMAND=str(Path(sys.executable).with_name("lepton")))
 
 
-@pytest.mark.tier("release")
 async def test_every_kind_of_fit_has_the_usual_methods(rscript):
     await rscript(Path(__file__).with_name("methods.R"), COMMAND=str(Path(sys.executable).with_name("lepton")))
 
@@ -145,7 +145,6 @@ testthat::expect_equal(found$estimate, expected[-1])
 """
 
 
-@pytest.mark.tier("release")
 async def test_a_factor_as_the_event_means_competing_risks(rscript, tmp_path):
     (tmp_path / "competing.R").write_text(COMPETING)
 

@@ -181,6 +181,7 @@ def test_another_user_hears_whose_the_member_is_and_not_that_its_daemon_does_not
     assert done.stderr == "lepton: member belongs to another user: run this command with sudo -u root\n"
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("words", [["status"], ["doctor"], ["chain", "blocks"], ["contract", "test", "none.toml"]])
 def test_with_json_an_error_is_a_document_as_well(tmp_path, words):
     command = [sys.executable, "-P", "-m", "node.cli", "--dir", "nobody", *words, "--json"]

@@ -72,6 +72,7 @@ def test_job_and_result_equal_those_of_the_csv():
         assert trained(table) == result
 
 
+@pytest.mark.tier("release")
 def test_labelled_file_takes_part_in_a_job_with_codes():
     job = drafted("codes.csv", "--label", "died")
 
@@ -79,6 +80,7 @@ def test_labelled_file_takes_part_in_a_job_with_codes():
     assert drafted("rows.dta", "--label", "died", "--read-as", "codes") == job
 
 
+@pytest.mark.tier("release")
 def test_labelled_event_in_a_survival_job():
     job = drafted("rows.sav", "--label", "days", "--event", "died")
     pl.read_csv("rows.csv").with_columns(pl.read_csv("codes.csv")["died"]).write_csv("events.csv")
@@ -89,6 +91,7 @@ def test_labelled_event_in_a_survival_job():
     assert trained("rows.dta") == trained("events.csv")
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     "query", [("glm", "died ~ age + dose", "--family", "binomial"), ("cox", "Surv(days, died) ~ age")]
 )

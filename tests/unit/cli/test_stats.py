@@ -67,6 +67,7 @@ def test_options_select_the_reference_the_missing_codes_and_a_drafts_cohort(fold
     assert "--force" in str(run("study", "new", "rows.csv").exception)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("words", "message"),
     [
@@ -148,6 +149,7 @@ def test_the_commands_start_without_numpy_and_run_without_torch():
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.tier("release")
 def test_a_local_query_warns_about_a_code_in_its_own_columns(folder):
     write_trial(folder / "rows.csv", [(999, *row[1:]) if at % 10 == 1 else row for at, row in enumerate(ROWS)])
 

@@ -215,6 +215,7 @@ def test_parquet_keeps_its_values_across_row_groups_and_no_trace_of_the_person(t
     )
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["sav", "dta", "sas7bdat", "xpt"])
 def test_a_statistical_file_keeps_its_labels_codes_and_dates(tmp_path, kind):
     frame = pl.DataFrame(

@@ -40,6 +40,7 @@ def test_decimals_become_the_same_floats_as_their_text(type_) -> None:
     assert numbers.to_pylist() == [float(text) for text in texts]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("kind", ["integer", "number"])
 def test_a_number_is_read_the_same_whatever_else_is_in_its_column(kind):
     rng = random.Random(0)

@@ -334,6 +334,7 @@ def test_the_fewest_messages_are_a_proposal_and_two_rounds_of_votes(members, mes
     assert ideal_messages(members) == messages == (members - 1) + 2 * members * (members - 1)
 
 
+@pytest.mark.tier("release")
 def test_four_members_send_half_the_messages_of_that():
     # A proposal, which is its proposer's prepare, and the three others' prepares, each to three members.
     least = 3 * (1 + 3)

@@ -173,6 +173,7 @@ def test_an_undefined_test_of_proportional_hazards_leaves_the_fit(days, warning)
     assert any(warning in each for each in report.warnings)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("arm", "robust"), [("a", False), ("a", True), ("b", False)])
 def test_a_level_without_events_leaves_the_test_and_the_contrasts_of_the_others(arm, robust):
     formula, rows = "Surv(days, status == 1) ~ age + arm", ROWS | {"status": ROWS["status"] * (ROWS["arm"] != arm)}

@@ -86,6 +86,7 @@ def test_a_binary_outcome_is_imputed_itself_and_its_complete_input_stays_a_predi
     assert "helper" in result["imputation"]["predictors"]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("terms", "auxiliary", "named"),
     [

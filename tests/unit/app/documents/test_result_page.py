@@ -214,6 +214,7 @@ def test_a_page_is_not_rendered_from_a_query_with_an_unknown_field():
         read_analysis({"columns": {}, "cohorts": {"all": {}}}, {"kind": "count", "weights": "age"})
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("factor", [1 - 1e-13, 1 + 1e-13])
 def test_pages_verify_with_other_last_digits_from_the_math_libraries(monkeypatch, factor):
     def perturbed(function):

@@ -74,6 +74,7 @@ def test_no_bin_tells_of_fewer_than_five_rows(values):
     assert bins or len(values) < 5
 
 
+@pytest.mark.tier("release")
 def test_a_search_compares_settings_and_goes_on_near_the_best(tmp_path):
     space = {"training.learning_rate": {"least": 1e-5, "most": 0.1, "log": True}, "training.batch_rows": [8, 16]}
     given = config(HEART / "job.json", HOSPITALS[0], trials=4, rounds=1, search=space)
@@ -124,6 +125,7 @@ def test_predictions_stand_beside_the_rows(tmp_path):
         predict.run(None, str(HOSPITALS[1]), config(model, out=str(tmp_path)))
 
 
+@pytest.mark.tier("release")
 def test_a_compressed_table_gives_the_results_of_the_plain_one(tmp_path):
     (packed := tmp_path / "cleveland.csv.gz").write_bytes(gzip.compress(HOSPITALS[0].read_bytes()))
     (schema := tmp_path / "schema.toml").write_text('name = "s"\n[[column]]\nname = "age"\ntype = "integer"\n')

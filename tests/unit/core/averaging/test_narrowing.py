@@ -99,6 +99,7 @@ def test_no_sum_wraps_at_level_0(weights):
     assert RING_MAX // 3 < np.abs(sums).min() <= np.abs(sums).max() <= RING_MAX
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("count", "error_max"), [(4, 0.014), (16, 0.028), (64, 0.06)])
 def test_the_settled_precision_falls_with_the_number_of_participants(count, error_max):
     weights, models = [511 // count] * count, changes(count, 0.01)

@@ -75,6 +75,7 @@ def test_a_large_file_bypasses_the_page_cache_unless_it_should_stay_there(tmp_pa
     assert (resident > BLOCK_BYTES) is cached
 
 
+@pytest.mark.tier("release")
 def test_a_file_system_without_direct_writes_gets_ordinary_ones(tmp_path):
     assert written_on(tmp_path, "-t", "ramfs") == ["refused", "new", "file"]
 

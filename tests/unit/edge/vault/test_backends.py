@@ -295,6 +295,7 @@ def test_wrong_credentials_are_named_and_nothing_is_kept(
     assert vault.records.names() == []
 
 
+@pytest.mark.tier("release")
 def test_an_adding_outlives_errors_that_pass_and_tells_those_that_stay(tmp_path: Path, s3: S3) -> None:
     vault, looked = make_vault(tmp_path), open_source(rows(tmp_path, 10))
     s3.troubles = [

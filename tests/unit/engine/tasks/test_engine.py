@@ -132,6 +132,7 @@ async def test_damaged_results_fail_the_task_and_a_full_disk_ends_the_engine(mem
     members.forget("ada")
 
 
+@pytest.mark.tier("release")
 async def test_a_monte_carlo_task_is_verified_and_combine_reads_the_files(members):
     source = """
 import random

@@ -69,6 +69,7 @@ async def test_the_engine_masks_every_contribution(tmp_path, registered):
         assert not any(bytes(16) in chunk for chunk in served)
 
 
+@pytest.mark.tier("release")
 async def test_a_restarted_member_resumes_from_the_stored_state(tmp_path, registered):
     async with secure_world(tmp_path, rounds=3, minimum=4, recipe=RECIPE) as world:
         numbers = write_numbers(world)

@@ -98,6 +98,7 @@ async def test_an_error_halfway_restarts_the_assembly_and_leaves_no_draft(tmp_pa
     assert not list(tmp_path.rglob(".round-*"))
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("phase", [Phase.REDUCING, Phase.CLOSING])
 async def test_a_spooled_secure_round_survives_a_restart(tmp_path, phase):
     with as_large_model(on_disk=True):
@@ -114,6 +115,7 @@ async def test_a_spooled_secure_round_survives_a_restart(tmp_path, phase):
     np.testing.assert_allclose(np.frombuffer(parameters, "<f4"), expected, atol=2e-6)
 
 
+@pytest.mark.tier("release")
 async def test_peers_hear_how_many_bytes_have_arrived(tmp_path, monkeypatch):
     monkeypatch.setattr(byte_progress, "SHOWN_BYTES_MIN", 1)
     monkeypatch.setattr(byte_progress, "_MB", 1_000)

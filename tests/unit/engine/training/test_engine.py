@@ -249,6 +249,7 @@ async def test_data_that_nobody_can_prepare_fails_the_job_in_words(tmp_path):
         assert any("nobody has the column age" in line for line in world.members["m0"].log)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("count", [4, 7])
 async def test_traffic_per_member_stays_near_the_butterfly(tmp_path, count):
     length = 262_144

@@ -124,6 +124,7 @@ async def test_a_restarted_member_has_the_same_scores(tmp_path, damage):
     assert sorted(world.scores("m1")) == [0, 1, 2, 3]
 
 
+@pytest.mark.tier("release")
 async def test_a_job_that_is_stopped_during_the_last_scores_keeps_its_last_trained_model(tmp_path):
     async with PooledWorld(tmp_path, [0.1, 0.2, 0.3], (1, 1, 1, 1)) as world:
         world.on_change = lambda job: job.training_round == 4 and world.bench.call("m0", "stop", Stop(world.id))

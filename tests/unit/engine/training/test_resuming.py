@@ -125,6 +125,7 @@ async def prepare_after(delay_s, prepare, *arguments):
     return await prepare(*arguments)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("slow", ["download", "preparation"])
 async def test_a_member_that_is_slow_in_round_0_does_not_download_its_model_too(tmp_path, slow):
     async with StartWorld(tmp_path, 4, progress_deadline_ms=5_000, rounds=1) as world:

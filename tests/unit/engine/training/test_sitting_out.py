@@ -170,6 +170,7 @@ async def test_the_member_rejoins_in_the_next_round(tmp_path, kind, number, faul
         assert member.learner.trainings == 2
 
 
+@pytest.mark.tier("release")
 async def test_a_restart_during_the_pause_submits_nothing_and_the_restored_file_resumes_the_round(tmp_path):
     async with world_of(tmp_path, "secure", minimum=4) as world:
         member = await stop_at(world, 1, Phase.REDUCING)
@@ -189,6 +190,7 @@ async def test_a_restart_during_the_pause_submits_nothing_and_the_restored_file_
         assert member.learner.trainings == 2
 
 
+@pytest.mark.tier("release")
 async def test_the_round_resumes_when_another_member_returns(tmp_path):
     async with world_of(tmp_path, "secure") as world:
         member = await stop_at(world, 1, Phase.REDUCING)
@@ -216,6 +218,7 @@ async def test_two_restored_members_do_not_readmit_each_other_in_turn(tmp_path):
         await require_pause(world, (M0, M1))
 
 
+@pytest.mark.tier("release")
 async def test_lost_statistics_are_fetched_from_a_peer_that_has_them(tmp_path):
     async with world_of(tmp_path, "secure", minimum=4) as world:
         world.blocked = {(asker, org) for asker in world.orgs for org in world.orgs if asker != M1}

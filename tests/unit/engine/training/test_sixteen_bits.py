@@ -278,6 +278,7 @@ async def test_the_scale_follows_the_mean_and_not_the_server_optimizers_step(tmp
     assert levels(file) == [3, 3]
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("rule", [Rule.MEDIAN, Rule.TRIMMED_MEAN])
 async def test_a_huge_update_does_not_coarsen_a_robust_job(tmp_path, rule):
     async with running(tmp_path, [1e-3], replace(PLAIN, rule=rule, max_byzantine=1)) as world:

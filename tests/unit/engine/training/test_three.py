@@ -23,6 +23,7 @@ async def test_two_continue_when_the_third_vanishes_in_any_phase(tmp_path, victi
         assert world.record(3).candidates == tuple(org for org in world.orgs if org != gone)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("number", "phase"), PHASES)
 async def test_a_job_that_waits_at_version_1_continues_after_the_upgrade(tmp_path, number, phase):
     async with TrainingWorld(tmp_path, 3, protocol=1, minimum=2) as world:

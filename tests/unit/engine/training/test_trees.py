@@ -278,6 +278,7 @@ async def test_every_egress_setting_applies_to_a_proposed_tree_job(tmp_path, pol
     assert [line.split()[0] for line in violations] == ([f"egress.{violated}"] if violated else [])
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("number", first_only(12, 2))
 async def test_a_stopped_job_ends_with_the_trees_so_far(tmp_path, number):
     async with TreeWorld(tmp_path, 2, LONG) as world:

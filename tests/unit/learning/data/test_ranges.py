@@ -275,6 +275,7 @@ def test_zeros_do_not_hide_another_unit(shape, factor):
     assert "trained on about 0 to " in reason
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("transform", ["none", "signed_log"])
 @pytest.mark.parametrize("shape", SHAPES)
 def test_batches_in_the_same_unit_pass(shape, transform):

@@ -158,6 +158,7 @@ def test_a_rare_class_is_reported_but_not_excluded(tmp_path):
     ]
 
 
+@pytest.mark.tier("release")
 def test_missing_codes_are_counted_in_held_out_rows_too_and_can_be_declared(tmp_path):
     path, recipe = write(tmp_path / "rows.csv", age=dict.fromkeys(range(1, ROWS, 10), "999")), recipe_of()
 

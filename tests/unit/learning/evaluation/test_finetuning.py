@@ -177,6 +177,7 @@ def test_few_rows_give_no_verdict(tmp_path):
     assert any("still improving in round 1" in note for note in comparison.notes)
 
 
+@pytest.mark.tier("release")
 def test_equally_good_models_do_not_differ_significantly(tmp_path):
     model, data = shared_model(tmp_path, recipe()), table(tmp_path / "own.csv", 400)
 

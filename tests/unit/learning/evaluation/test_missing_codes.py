@@ -160,6 +160,7 @@ def test_codes_declared_after_a_job_move_no_row_across_its_split(tmp_path):
     assert len(groups) == rows.count
 
 
+@pytest.mark.tier("release")
 def test_fine_tuning_warns_and_takes_the_declaration(tmp_path):
     model, data = train(tmp_path).read_bytes(), write(tmp_path / "rows.csv", 999)
     split, _ = split_of(data)

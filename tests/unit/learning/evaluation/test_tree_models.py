@@ -122,6 +122,7 @@ def test_metrics_equal_scikit_learns(tmp_path, task):
     assert all(estimate.standard_error > 0 for estimate in report.metrics.values())
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("task", ["binary", "classes"])
 @pytest.mark.parametrize(("rounds", "depth"), [(0, 1), (1, 1), (1, 3)])
 def test_average_precision_handles_tied_scores(tmp_path, task, rounds, depth):
@@ -142,6 +143,7 @@ def test_a_report_says_that_it_ignores_sample_weights(tmp_path):
     assert "the metrics ignore the sample weights in column w, so rows with weight 0 count too" in notes
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(("rounds", "depth"), [(0, 1), (1, 1), (1, 3), (5, 4)])
 def test_validation_handles_tied_scores(tmp_path, rounds, depth):
     file = random_model_file(3, rounds=rounds, depth=depth)

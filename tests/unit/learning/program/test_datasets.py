@@ -223,6 +223,7 @@ def evaluate(model, batches, config):
     assert judge(model, [tmp_path]).metrics == {"augmented": 0}
 
 
+@pytest.mark.tier("release")
 @pytest.mark.filterwarnings("ignore:This DataLoader will create")
 def test_a_dataloaders_workers_read_the_training_batches(tmp_path):
     source = """

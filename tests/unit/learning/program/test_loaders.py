@@ -325,6 +325,7 @@ def test_dropped_example_has_no_prediction(tmp_path):
     assert judge(model, [tmp_path]).rows == 37
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("case", ["weighted", "custom batches", "ready batches", "stream"])
 def test_several_files_are_joined_and_every_row_is_predicted(tmp_path, case):
     model = train_baseline(job(LOADERS[case]), [tmp_path, tmp_path], 1)
@@ -380,6 +381,7 @@ class Forever:
 """
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("loader", "changes", "message"),
     [

@@ -337,6 +337,7 @@ def train_with_head(worker, local=lambda head, scale: (), **fields):
         step(*model.parameters(), *head.parameters(), scale)
 
 
+@pytest.mark.tier("release")
 def test_trained_parameters_outside_the_model_are_named(worker):
     with pytest.raises(lepton.ScriptError, match=r"trains `head.0.weight`, `scale`, .*ModuleDict.*`exclude`.*local="):
         train_with_head(worker)

@@ -127,6 +127,7 @@ def test_non_object_is_rejected_but_can_be_displayed(encoded):
         JobSpec.parse(encoded)
 
 
+@pytest.mark.tier("release")
 @given(st.dictionaries(st.sampled_from([*FULL, "algorithm", "metric", "held_out", "weight"]), JSON, max_size=3))
 def test_lenient_properties_tolerate_any_field_values(changes):
     read_every_property(JobSpec.from_json(FULL | changes))

@@ -58,6 +58,7 @@ def test_margins_match_a_naive_implementation(task, pipeline):
     assert_matches_naive_boosting(problem)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     "change", [{"reg_lambda": 80.0}, {"reg_alpha": 50.0}, {"gamma": 900.0}, {"min_child_weight": 100.0}], ids=str
 )
@@ -425,6 +426,7 @@ def test_a_damaged_state_is_an_error():
             decode_state(damaged)
 
 
+@pytest.mark.tier("release")
 def test_advancing_needs_neither_pyarrow_nor_torch():
     check = "import sys, node.learning.trees.boosting; sys.exit(bool({'pyarrow', 'torch'} & set(sys.modules)))"
 

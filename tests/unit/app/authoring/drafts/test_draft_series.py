@@ -79,6 +79,7 @@ def test_forecast_holds_out_the_latest_rows_and_lags_by_seasons(draft):
     assert "earlier values of y. If they are known only later" in text
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("times", "horizon", "step", "lag"),
     [
@@ -177,6 +178,7 @@ def test_repeated_times_are_split_without_history(draft):
     assert "use --group unit" in text
 
 
+@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("change", "message"),
     [
