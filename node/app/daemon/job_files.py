@@ -1,13 +1,18 @@
 """Distributes the files that a job names but the ledger doesn't hold: its program's source, and shared extra files.
 
-Only the job's proposer serves them, and only to the job's participants. Other members don't serve their copies:
-anyone could otherwise obtain a file by proposing a job that names its digest.
+Rules:
+
+- Only the job's participants get them.
+- The proposer serves both. A participant that has approved the job also serves the source, so that the others can
+  review it without the proposer. It serves only the copy in that job's folder, which goes back to the proposer: anyone
+  could otherwise obtain a file by proposing a job that names its digest.
+- Extra files come only from the proposer. They can be copies of its data sets, whose restrictions only it knows.
 """
 
 import asyncio
 import os
 import shutil
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -21,6 +26,7 @@ from node.app.consent.entries.purges import is_purged
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.shared_store import SharedStore, shared_sizes
 from node.app.folder.settings import Folder
+from node.app.text.member_lists import some_of
 from node.base.atomic_files import atomic_write
 from node.base.messages import Message
 from node.base.ports import BadChunk, BulkRefused, StateReader, Writes
@@ -30,13 +36,14 @@ from node.base.types import Digest, Height, OrgId
 from node.edge.rpc import OperatorRefusal
 from node.engine.capability import Capability
 from node.engine.exchange import PIECE_BYTES, Chunks, CorruptSources, Fetcher, File, Piece, Search, Served, Watch
+from node.engine.training.access import has_approved
 from node.engine.training.consent import PURGED
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
 
 REFUSED_MS: Final = 3_000
-"""How long to keep asking a proposer that is offline or refuses."""
+"""How long to keep asking members that are offline or refuse."""
 FREE_BYTES_MIN: Final = 256 << 20
 """The disk space that a download must leave for the ledger."""
 
@@ -53,7 +60,7 @@ class JobFileRequest:
 
 
 class JobFiles(Capability):
-    """Serves the files of this member's jobs, and downloads those of others when the operator asks."""
+    """Serves the files of jobs, and downloads them when the operator asks."""
 
     def __init__(
         self,
@@ -121,13 +128,13 @@ class JobFiles(Capability):
             path = await asyncio.to_thread(self._store.make_folder, job.id) / digest.hex()
             if (size := sizes[digest.hex()]) is None:
                 source = File(JobFileRequest(job.id, digest, 0, 1), digest, SOURCE_BYTES_MAX)
-                await self._download(job, source)
+                await self._download(job, digest, source)
                 with atomic_write(path) as file:
                     await asyncio.to_thread(file.write, source.content)
                 return
             _require_space(path.parent, size)
             with atomic_write(path) as file:
-                await self._download(job, _Download(job.id, digest, size, Path(file.name)))
+                await self._download(job, digest, _Download(job.id, digest, size, Path(file.name)))
                 if await asyncio.to_thread(digest_of, Path(file.name)) != digest.hex():
                     raise OperatorRefusal(f"{job.proposer} sent a file that does not match the job's SHA-256")
         except OSError as error:
@@ -156,9 +163,10 @@ class JobFiles(Capability):
         jobs = (training.job(view(self._state, training.CONTRACT), id_) for id_ in ids)
         return [job for job in jobs if job is not None]
 
-    async def _download(self, job: JobView, piece: Piece) -> None:
+    async def _download(self, job: JobView, digest: Digest, piece: Piece) -> None:
         if not piece.missing:
             return
+        holders = [org for org in _holders(job, digest) if org != self._org]
         reasons: list[str] = []
         try:
             async with asyncio.timeout(None) as limit:
@@ -168,20 +176,18 @@ class JobFiles(Capability):
                     limit.reschedule(0)
 
                 watch = Watch(unobtainable=give_up)
-                search = Search(piece, lambda: [job.proposer], one_by_one=True, refused_ms=REFUSED_MS, watch=watch)
+                search = Search(piece, lambda: holders, one_by_one=True, refused_ms=REFUSED_MS, watch=watch)
                 await self._fetcher.fetch(search)
         except CorruptSources as error:
-            raise OperatorRefusal(f"{job.proposer} sent a file that does not match the job: {error}") from error
+            raise OperatorRefusal(f"{some_of(holders)} sent a file that does not match the job: {error}") from error
         except TimeoutError as error:
-            raise OperatorRefusal(
-                f"cannot download the job's files from {job.proposer} ({'; '.join(reasons)}); try again later"
-            ) from error
+            raise OperatorRefusal(_why_unobtainable(job, digest, holders, reasons)) from error
 
     def _why_not(self, peer: OrgId, request: JobFileRequest) -> str | None:
         job = training.job(view(self._pending, training.CONTRACT), request.job)
         if job is None or peer not in job.terms.participants:
             return "only the job's participants may fetch this"
-        if job.proposer != self._org or request.file.hex() not in shared_sizes(job):
+        if self._org not in _holders(job, request.file):
             return "this member does not share such a file for the job"
         if job.state in (JobState.REFUSED, JobState.WITHDRAWN):
             return f"the job was {job.state.name.lower()}"
@@ -190,7 +196,7 @@ class JobFiles(Capability):
     async def _chunks(self, peer: OrgId, request: JobFileRequest) -> Chunks:
         path, (job,) = self._store.path(request.job, request.file), self._jobs([request.job])
         try:
-            if not await asyncio.to_thread(path.exists) and self._is_genuine(job):
+            if job.proposer == self._org and not await asyncio.to_thread(path.exists) and self._is_genuine(job):
                 await self._reuse(job, request.file)
             count = _chunk_count((await asyncio.to_thread(path.stat)).st_size)
             if not 0 <= request.start < request.stop <= count:
@@ -198,7 +204,9 @@ class JobFiles(Capability):
             for index in range(request.start, request.stop):
                 yield await asyncio.to_thread(_read_chunk, path, index)
         except OSError as error:
-            raise BulkRefused("the proposer no longer has the file") from error
+            if job.proposer == self._org:
+                raise BulkRefused("the proposer no longer has the file") from error
+            raise BulkRefused(f"{self._org} has not downloaded the file for this job") from error
 
 
 class _Download:
@@ -224,6 +232,34 @@ class _Download:
         with self._path.open("r+b") as file:
             file.seek(index * PIECE_BYTES)
             file.write(chunk)
+
+
+def _holders(job: JobView, digest: Digest) -> list[OrgId]:
+    """The members that may serve this file for the job, the proposer first."""
+    sizes = shared_sizes(job)
+    if digest.hex() not in sizes:
+        return []
+    if not _is_source(job, digest):
+        return [job.proposer]
+    others = [org for org in job.terms.participants if org != job.proposer]
+    return [job.proposer, *(org for org in others if has_approved(job, org) and not job.is_left_out(org))]
+
+
+def _is_source(job: JobView, digest: Digest) -> bool:
+    return shared_sizes(job)[digest.hex()] is None
+
+
+def _why_unobtainable(job: JobView, digest: Digest, holders: Sequence[OrgId], reasons: Sequence[str]) -> str:
+    cause = "; ".join(reasons)
+    if _is_source(job, digest):
+        return (
+            f"cannot download the job's program from {some_of(holders)} ({cause}); try again when its proposer, "
+            f"{job.proposer}, is online, or a participant that has downloaded the program and approved the job"
+        )
+    return (
+        f"cannot download the job's files from {job.proposer} ({cause}); only the proposer serves them, so try again "
+        "when it is online, or put copies in the `files` folder under [learning] in node.toml"
+    )
 
 
 def _require_space(folder: Path, size: int) -> None:

@@ -1,7 +1,7 @@
 """Keeps the files that were shared for jobs, in one folder per job, and deletes those that nothing can use any more.
 
-A job gets a file only from its proposer, so naming a digest never gives access to a file of somebody else's job. Jobs
-of one proposer share their copies through hard links.
+Each of a job's files goes back to its proposer, so naming a digest never gives access to a file of somebody else's job.
+Jobs of one proposer share their copies through hard links.
 """
 
 import os

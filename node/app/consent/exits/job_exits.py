@@ -88,11 +88,15 @@ class JobExits:
     def _file(self, peer: OrgId, request: _FileRequest) -> Refusal | None:
         if (job := self._job(request.job)) is None:
             return Refusal.NO_PERMIT
+        program = JobSpec.of(job).program
+        is_source = program is not None and request.file.hex() == program.sha256
+        if is_source and job.proposer != self._gate.org:
+            # Like the initial model, it leaves under this member's approval of the job.
+            return self._start(peer, job)
         # First, so that a forged job cannot test which digests are in the vault.
         if refusal := self._supplied(peer, job, Kind.PROPOSAL):
             return refusal
-        program = JobSpec.of(job).program
-        if program is not None and request.file.hex() == program.sha256:
+        if is_source:
             return None
         return self._supplied(peer, job, Kind.PROPOSAL, self._files_status(job))
 
