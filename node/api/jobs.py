@@ -318,7 +318,13 @@ class Jobs:
         from node.api.training.model_files import require_training
         from node.app.consent.lifecycle.store import journal_of
         from node.app.folder.audit_trail import call_ref
-        from node.app.jobs.continuation import continued, continued_options, participants_after, require_approved
+        from node.app.jobs.continuation import (
+            continued,
+            continued_options,
+            participants_after,
+            require_approved,
+            stage_program,
+        )
 
         previous = require_training(await self.get(job))
         left = [org for org in previous["left_out"] if org != self._session.settings.org]
@@ -335,6 +341,9 @@ class Jobs:
         earlier = {**previous, "participants": orgs}
         terms = await run_in_thread(lambda: continued(earlier, folder, rounds, say, protocol))
         options = await run_in_thread(lambda: continued_options(earlier, folder, say))
+        # The daemon reuses the files of this member's own proposals.
+        if previous["proposer"] != self._session.settings.org:
+            await run_in_thread(lambda: stage_program(previous, folder, say))
         call = JobProposal(terms, options).call(protocol)
         await self._session.require_record("continuing", ref=call_ref("training", *call), job=previous["id"])
         return await self._session.send("training", *call)

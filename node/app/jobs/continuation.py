@@ -8,13 +8,15 @@ from typing import Any
 from node.app.authoring.files.job_proposal import JobFileError
 from node.app.authoring.files.tree_job import sums_of
 from node.app.consent.entries.job_claims import has_foreign_files
+from node.app.folder.program_files import shared_store
 from node.app.folder.settings import Folder
 from node.app.jobs.options import options_from_json
-from node.app.jobs.proposal import start_version
+from node.app.jobs.proposal import stage, start_version
 from node.app.jobs.stored_model import require_intact, require_job_model
 from node.base.buffers.mapped import read_or_map
 from node.base.errors import ExplainedError
 from node.base.ml.selection import right_direction
+from node.base.sandbox.extra_files import ExtraFileError, ExtraFiles
 from node.base.types import Digest, OrgId
 from node.core.permits import Journal, Kind, Name
 from node.engine.training.files import OPTIMIZER_SUFFIX, file_digest
@@ -106,6 +108,28 @@ def continued_options(job: Mapping[str, Any], folder: Folder, warn: Callable[[st
         return options
     stage_start(folder.models, file)
     return replace(options, server_optimizer=replace(options.server_optimizer, start=digest))
+
+
+def stage_program(job: Mapping[str, Any], folder: Folder, warn: Callable[[str], None]) -> None:
+    """Store the source and shared files of another member's job, which this member serves for the continued one.
+
+    Call it after `continued`, which checks the recipe. Raises `OSError`.
+    """
+    program = JobSpec.from_json(job["recipe"]).program
+    if program is None:
+        return
+    # Only what the proposer has sent: it may have named the digest of a file that only this member has.
+    received = ExtraFiles(store=shared_store(folder), job=job["id"])
+    shared: dict[str, Path] = {}
+    for name in program.shared:
+        try:
+            shared[program.files[name]] = received.find(name, program.files[name])
+        except ExtraFileError:
+            warn(
+                f"This member has no copy of {name} from {job['proposer']}, so it cannot share that file. Each "
+                "participant needs it in the `files` folder under [learning] in node.toml."
+            )
+    stage(folder, program, None, shared)
 
 
 def _with_more_trees(
