@@ -36,6 +36,7 @@ async def refresh(session: Session, study: Study, timeout_s: float) -> Outcome:
     for warning in await run_in_thread(lambda: _outdated_joins(session, current)):
         session.say(warning)
     if _needs_refresh(current):
+        await _require_members(session, current)
         outcome = await session.submit(studies.CONTRACT, "refresh", studies.Refresh(id_))
     else:
         outcome = Outcome(id_, True, 0, True, "", "")
@@ -84,6 +85,21 @@ async def _version_to_refresh(session: Session, study: StudySummary) -> StudySum
             )
         )
     return study
+
+
+async def _require_members(session: Session, study: StudySummary) -> None:
+    """A refresh repeats the terms, so the ledger refuses it once an owner or analyst has left the network."""
+    members = await session.require_members(())
+    if former := sorted({*study["owners"], *study["analysts"]} - set(members)):
+        raise InvalidArgument(
+            Message.error(
+                "refresh-with-former-members",
+                "study {study} cannot be refreshed, because it names former members of the network: {members}. To "
+                "continue without them, run: {lepton study amend} {study}",
+                study=short(study["id"]),
+                members=some_of(former),
+            )
+        )
 
 
 def _outdated_joins(session: Session, study: StudySummary) -> list[str]:

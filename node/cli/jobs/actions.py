@@ -290,8 +290,16 @@ def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
             outcome = await member.jobs.stop(job)
         except NotAccepted as error:
             # Not checked first: a stop takes effect at this member whatever the ledger says.
-            if not json and (state := (await member.jobs.get(job))["state"]) in ("done", "failed"):
+            if json:
+                raise
+            details = await member.jobs.get(job)
+            if (state := details["state"]) in ("done", "failed"):
                 raise CommandError(f"job {job[:16]} has already ended ({state}), so nothing was stopped") from error
+            if error.outcome.code == "not-proposer":
+                raise CommandError(
+                    f"only the proposer, {details['proposer']}, can stop job {job[:16]}. Without it, the job ends once "
+                    f"too few participants remain. To leave, run: {suggest('job leave')} {job[:16]}"
+                ) from error
             raise
         is_pending = outcome.final and (await member.jobs.get(job))["state"] == "training"
         return outcome
