@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 from node import __version__
 
 if TYPE_CHECKING:
+    from lepton import testing as testing
     from node.api.blocking import connect, local_stats
     from node.api.simulation.client import simulate
     from node.api.simulation.rehearsal import rehearse
@@ -66,6 +67,8 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Any:
+    if name == "testing":
+        return import_module("lepton.testing")
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     # Imported lazily, like the names themselves.

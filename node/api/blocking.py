@@ -15,7 +15,7 @@ from node.api.session import Question, always_confirm, warn
 from node.app.folder.settings import read_settings
 from node.base.extras import explained_imports
 
-_SPECIAL_METHODS = {"__aenter__": "__enter__", "__aexit__": "__exit__"}
+_SPECIAL_METHODS = {"__aenter__": "__enter__", "__aexit__": "__exit__", "__getitem__": "__getitem__"}
 _END = object()
 
 

@@ -7,14 +7,16 @@
         await cluster.until_height(record.height)
         await cluster.kill("m2")
         await cluster.restart("m2")
+        status = await cluster["m2"].client.status()
 
 Members run the production code, with real keys, TLS, SQLite files, vote logs and training processes. They connect over
 gRPC or an in-memory network. The only difference is that keys are not stored in encrypted files.
+
+`lepton.testing.Network` builds on this class. Use `Cluster` itself to reach the components inside a member.
 """
 
 import asyncio
 import contextlib
-import secrets
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -22,37 +24,34 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Literal, Self
 
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
-
 from node.app.daemon.assembly import MemberNode
 from node.app.daemon.main import grpc_transport
 from node.app.daemon.wiring import RunningTransport, Wiring
-from node.app.folder.certificate_term import TLS_DAYS
-from node.app.folder.settings import Folder, Settings
-from node.base.codec import encode
-from node.base.crypto import Ed25519Signer
-from node.base.ports import TransactionRecord
+from node.app.folder.settings import Settings
 from node.base.types import (
     PROTOCOL_VERSION,
-    Card,
-    CardBody,
     Genesis,
-    Height,
     Instant,
     OrgId,
     Parameters,
-    PublicKey,
     Signature,
     genesis_signing_bytes,
 )
-from node.edge.storage import FileVoteLog, KeyName, MemberKeys, draft_genesis, held_key, make_private_folder
-from node.edge.storage.identity import make_tls_secret, sign_card
+from node.edge.storage import (
+    PRIVATE_MODE,
+    FileVoteLog,
+    draft_genesis,
+    make_private_folder,
+    write_atomically,
+    write_genesis_draft,
+)
 from node.edge.telemetry import SystemClock
-from node.edge.transport import LinkHealth, TlsKey, Traffic, TransportHealth, free_port
+from node.edge.transport import LinkHealth, TlsKey, Traffic, TransportHealth
 from node.engine.sync import Terms
+from node.testing.cluster_member import WAIT_S as WAIT_S
+from node.testing.cluster_member import ClusterMember as ClusterMember
 from node.testing.network import MemoryNetwork, MemoryTransport, ShapedTransport
 
-WAIT_S = 30.0
 NO_SNAPSHOTS = Terms(every=0, behind_max=1_000_000)
 POLL_S = 0.01
 REPLICA_BYTES = 96 << 20
@@ -75,61 +74,6 @@ class AheadClock:
         return Instant(now.mono_ms, now.wall_ms + self.ahead_ms)
 
 
-class ClusterMember:
-    """One member: its identity, and its running node while it is up."""
-
-    def __init__(self, org: OrgId, folder: Path, tls_until_ms: int | None = None) -> None:
-        """`tls_until_ms` is when the TLS certificate expires, by default in two years."""
-        self.org = org
-        self.folder = Folder(folder)
-        self.listen = f"127.0.0.1:{free_port()}"
-        org_signer, node_seed = Ed25519Signer(secrets.token_bytes(32)), secrets.token_bytes(32)
-        data_key, tls = X25519PrivateKey.generate(), make_tls_secret(org)
-        self.organisation = org_signer
-        """Signs with the organisation key."""
-        self.keys = MemberKeys(
-            [
-                held_key(KeyName.NODE, 1, node_seed),
-                held_key(KeyName.TLS, 1, encode(tls)),
-                held_key(KeyName.DATA, 1, data_key.private_bytes_raw()),
-            ]
-        )
-        self.card: Card = sign_card(
-            org_signer,
-            CardBody(
-                org=org,
-                sequence=1,
-                organisation_key=PublicKey(org_signer.public_key),
-                node_key=PublicKey(Ed25519Signer(node_seed).public_key),
-                data_key=PublicKey(data_key.public_key().public_bytes_raw()),
-                tls_certificate=tls.certificate,
-                tls_until_ms=tls_until_ms or time.time_ns() // 1_000_000 + TLS_DAYS * 24 * 3_600_000,
-                addresses=(self.listen,),
-            ),
-        )
-        """The member's signed public keys and addresses."""
-        self.node: MemberNode | None = None
-        self.work: asyncio.Task[None] | None = None
-        """The asyncio task that runs the node."""
-
-    @property
-    def up(self) -> MemberNode:
-        """The running node. Raises `AssertionError` while the member is down."""
-        assert self.node is not None, f"{self.org} is down"
-        return self.node
-
-    @property
-    def height(self) -> Height:
-        """The height of the last committed block."""
-        return self.up.engine.replica.height
-
-    async def submit(self, contract: str, method: str, payload: bytes, timeout_s: float = WAIT_S) -> TransactionRecord:
-        """Sign and send a transaction, and wait for its block. Raises `SubmissionRefused`, `TimeoutError`."""
-        async with asyncio.timeout(timeout_s):
-            id_ = await self.up.submitter.submit(contract, method, payload)
-            return await self.up.engine.final(id_)
-
-
 class Cluster:
     """A network of members, which runs during `async with`."""
 
@@ -144,17 +88,20 @@ class Cluster:
         tls_until_ms: int | None = None,
         settings: Mapping[str, Any] | None = None,
         protocol: int = PROTOCOL_VERSION,
+        folder: Path | None = None,
     ) -> None:
         """`members` is their number (then they are named m1, m2, ...) or their names.
 
         `refuses` blocks traffic between members. `tls_until_ms` is when the founders' TLS certificates expire.
         `settings` are extra entries for every member's `node.toml`, such as `{"learning": {"threads": 1}}`.
         `snapshots` is the policy for state snapshots. `protocol` is the ledger's protocol version at the genesis.
+        `folder` keeps the members' folders, which are otherwise deleted at the end.
         """
         names = [f"m{number}" for number in range(1, members + 1)] if isinstance(members, int) else list(members)
-        self._scratch = tempfile.TemporaryDirectory(prefix="lepton-")
-        root = Path(self._scratch.name)
-        self.members = {OrgId(name): ClusterMember(OrgId(name), root / name, tls_until_ms) for name in sorted(names)}
+        self._cleanup = contextlib.ExitStack()
+        self._root = folder or Path(self._cleanup.enter_context(tempfile.TemporaryDirectory(prefix="lepton-")))
+        self._extra_settings = settings
+        self.members = {OrgId(name): self._new_member(name, tls_until_ms) for name in sorted(names)}
         self.memory = MemoryNetwork() if network == "memory" else None
         self.genesis = self._create_genesis(parameters or Parameters(), protocol)
         self.clock = AheadClock()
@@ -199,26 +146,51 @@ class Cluster:
 
     async def add(self, org: str) -> ClusterMember:
         """Start an organisation that is not a founder. The members must vote to admit it."""
-        member = ClusterMember(OrgId(org), Path(self._scratch.name) / org)
+        member = self._new_member(org)
         await self._start(member)
         self.members[member.org] = member
         return member
+
+    def create(self, org: str) -> ClusterMember:
+        """Create an organisation's folder like `lepton init`. Once it has joined with an invite, `restart` it."""
+        member = self._new_member(org)
+        member.write_keys()
+        write_atomically(member.folder.votes, b"", mode=PRIVATE_MODE)
+        self.members[member.org] = member
+        return member
+
+    def write_genesis(self, org: str) -> None:
+        """Write the genesis file to a member's folder, for the calls that need it, such as to create an invite."""
+        founders = [card.body.org for card in self.genesis.body.cards]
+        signatures = dict(zip(founders, self.genesis.signatures, strict=True))
+        write_genesis_draft(self[org].folder.genesis, self.genesis.body, signatures)
+
+    def settings_of(self, member: ClusterMember) -> Settings:
+        """The settings with which the member starts."""
+        return Settings.model_validate({"org": member.org, "listen": member.listen, **self._settings})
+
+    async def raise_failure(self) -> None:
+        """Raise a running member's unexpected error, if there is one."""
+        for member in self.running:
+            if member.work is not None and member.work.done():
+                await member.work
+            for error in member.up.supervisor.failures.values():
+                raise error
 
     async def until(self, holds: Callable[[], bool], timeout_s: float = WAIT_S) -> None:
         """Wait until `holds()` is true. Raises `TimeoutError`, or a member's unexpected error."""
         async with asyncio.timeout(timeout_s):
             while not holds():
-                for member in self.running:
-                    if member.work is not None and member.work.done():
-                        await member.work
-                    for error in member.up.supervisor.failures.values():
-                        raise error
+                await self.raise_failure()
                 await asyncio.sleep(POLL_S)
 
     async def until_height(self, height: int, timeout_s: float = WAIT_S) -> None:
         """Wait until every running member has committed this height, and has told its components."""
         await self.until(lambda: all(member.height >= height for member in self.running), timeout_s)
         await asyncio.sleep(0)  # The engine yields once between raising its height and calling `on_commit`.
+
+    def _new_member(self, org: str, tls_until_ms: int | None = None) -> ClusterMember:
+        return ClusterMember(OrgId(org), self._root / org, tls_until_ms, self._extra_settings)
 
     def _create_genesis(self, parameters: Parameters, protocol: int) -> Genesis:
         cards = [member.card for member in self.members.values()]
@@ -228,10 +200,9 @@ class Cluster:
         return Genesis(body, signatures)
 
     async def _start(self, member: ClusterMember) -> None:
-        settings = Settings.model_validate({"org": member.org, "listen": member.listen, **self._settings})
         node = MemberNode(
             member.folder,
-            settings,
+            self.settings_of(member),
             member.keys,
             self.genesis,
             lambda wiring: self._transport(member, wiring),
@@ -244,20 +215,29 @@ class Cluster:
         await node.open()
         member.node = node
         member.work = asyncio.create_task(node.run())
+        await member.disconnect()
+        await member.update_socket()
 
     async def _stop(self, member: ClusterMember) -> None:
         node, run_task = member.up, member.work
         member.node = member.work = None
         assert run_task is not None, "a running member has a task"
         run_task.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await run_task
-        await node.close()
+        try:
+            with contextlib.suppress(asyncio.CancelledError):
+                await run_task
+        finally:
+            await member.update_socket()
+            await node.close()
 
     async def _close(self) -> None:
-        for member in self.running:
-            await self._stop(member)
-        self._scratch.cleanup()
+        # The stack stops the other members even if one of them has failed. It unwinds in reverse order.
+        async with contextlib.AsyncExitStack() as stack:
+            stack.enter_context(self._cleanup)
+            for member in reversed(self.members.values()):
+                if member.node is not None:
+                    stack.push_async_callback(self._stop, member)
+                stack.push_async_callback(member.disconnect)
 
     def _transport(self, member: ClusterMember, wiring: Wiring) -> RunningTransport:
         inner: RunningTransport

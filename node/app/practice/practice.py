@@ -45,7 +45,7 @@ async def start_network(root: Path, data: Mapping[str, Path]) -> dict[str, Path]
     cluster = ProcessCluster(root, list(data))
     try:
         await asyncio.to_thread(cluster.found, "practice")
-        placed = {str(org): _place(data[org], cluster.folder(org)) for org in cluster.orgs}
+        placed = {str(org): place_data(data[org], cluster.folder(org)) for org in cluster.orgs}
         allow_unsandboxed_programs(cluster)
         await cluster.start()
         cluster.release()
@@ -54,8 +54,8 @@ async def start_network(root: Path, data: Mapping[str, Path]) -> dict[str, Path]
     return placed
 
 
-def _place(data: Path, member: Path) -> Path:
-    """Link a folder or copy a file, under a name that is the same at every member."""
+def place_data(data: Path, member: Path) -> Path:
+    """Link a folder or copy a file, under a name that is the same at every member. Returns the relative path."""
     (member / "data").mkdir(exist_ok=True)
     if data.is_dir():
         placed = Path("data", "files")

@@ -114,8 +114,12 @@ class ProcessCluster:
 
         Raises `FileError`, `OSError`.
         """
-        self._create(OrgId(org), ())
+        self.create(org)
         install_network(self.folder(org), self.root / "genesis.json")
+
+    def create(self, org: str) -> None:
+        """Create a folder like `lepton init`, so that it can join with an invite. Raises `FileError`, `OSError`."""
+        self._create(OrgId(org), ())
         self.orgs = tuple(sorted((*self.orgs, OrgId(org))))
 
     def _create(self, org: OrgId, addresses: Sequence[str]) -> None:
