@@ -6,22 +6,28 @@ keys and addresses), and reports only those that authenticated as the requester.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import compress, count
 from typing import Any, ClassVar
 
 from node.base.codec import DecodeError, decode, encode
-from node.base.ports import BadChunk, BulkRefused, Clock, LinkError, StateReader
-from node.base.types import OrgId
+from node.base.ports import BadChunk, BulkRefused, Clock, LinkError, StateReader, Writes
+from node.base.types import Height, OrgId
 from node.core.transfer import ChunkSource
 from node.engine.capability import Capability
 from node.engine.exchange import Chunks, Fetcher, Served
 from node.ledger.contracts import membership
-from node.ledger.contracts.contract import view
+from node.ledger.contracts.contract import touches, view
 
-FIRST_S = 5.0
-"""The delay before the first check, so that links can come up."""
-ASK_S = 60.0
+POLL_S = 1.0
+"""How often to look for a first link."""
+SETTLE_S = 2.0
+"""The delay before a check, so that the peer has its bulk link and the block with a new address."""
+RETRY_S = 5.0
+"""The interval after a peer did not answer or refused."""
+ASK_S = 35.0
+"""The interval after a failed check. It exceeds `EACH_MS`, because there may be only one peer to ask."""
 ASK_AGAIN_S = 3_600.0
 """The interval after a successful check."""
 EACH_MS = 30_000
@@ -67,6 +73,8 @@ class Reachability(Capability):
         self._proves = proves
         self._reached_by: dict[OrgId, tuple[str, ...]] = {}
         self._until_ms: dict[OrgId, int] = {}
+        self._addresses = self._published()
+        self._addresses_changed = asyncio.Event()
 
     def served(self) -> Iterable[Served[Any]]:
         """Any member may ask to be dialled."""
@@ -76,13 +84,24 @@ class Reachability(Capability):
         """The addresses at which each peer last reached this member."""
         return {"reached_by": {peer: list(addresses) for peer, addresses in self._reached_by.items()}}
 
+    def on_block(self, height: Height, writes: Writes | None) -> None:
+        """Start over if a member's addresses have changed."""
+        if not touches(writes, membership.NAME):
+            return
+        addresses = self._published()
+        if addresses != self._addresses:
+            self._addresses = addresses
+            self._addresses_changed.set()
+
     async def run(self) -> None:
         """Ask the peers in turn, until cancelled."""
-        await asyncio.sleep(FIRST_S)
         for turn in count():
-            peers = sorted(self._peers())
-            reached = bool(peers) and await self.ask(peers[turn % len(peers)])
-            await asyncio.sleep(ASK_AGAIN_S if reached else ASK_S)
+            wait_s = await self._check(turn)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(wait_s):
+                    await self._addresses_changed.wait()
+                self._addresses_changed.clear()
+                self._reached_by.clear()
 
     async def ask(self, peer: OrgId) -> bool:
         """Ask a peer to dial back. Returns whether it reached this member."""
@@ -92,6 +111,21 @@ class Reachability(Capability):
         except (LinkError, BadChunk, DecodeError):
             self._reached_by.pop(peer, None)
         return bool(self._reached_by.get(peer))
+
+    async def _check(self, turn: int) -> float:
+        """Ask the peer whose turn it is. Returns the seconds until the next check."""
+        peers = sorted(self._peers())
+        if not peers:
+            return POLL_S
+        peer = peers[turn % len(peers)]
+        await asyncio.sleep(SETTLE_S)
+        if await self.ask(peer):
+            return ASK_AGAIN_S
+        return ASK_S if peer in self._reached_by else RETRY_S
+
+    def _published(self) -> dict[OrgId, tuple[str, ...]]:
+        cards = (membership.card_of(self._membership, org) for org, _ in membership.statuses(self._membership))
+        return {card.body.org: card.body.addresses for card in cards if card is not None}
 
     async def _dial(self, asker: OrgId, request: ReachRequest) -> Chunks:
         now_ms = self._clock.now().mono_ms
