@@ -8,6 +8,10 @@ from node.base.ports import LinkError
 from node.edge.transport.router import Router
 
 
+class HandshakeFailed(LinkError):
+    """The server accepted the connection, but did not complete a TLS handshake."""
+
+
 async def probe_tcp(router: Router, address: str, timeout_s: float) -> str | None:
     """Connect to `host:port`. Returns None if that succeeds, else the reason for the failure."""
     try:
@@ -38,7 +42,7 @@ async def presented_certificate(router: Router, address: str, timeout_s: float) 
             _, writer = await asyncio.open_connection(sock=connection, ssl=context, server_hostname="")
     except OSError as error:
         connection.close()
-        raise LinkError(f"the TLS handshake failed ({str(error) or type(error).__name__})") from error
+        raise HandshakeFailed(f"the TLS handshake failed ({str(error) or type(error).__name__})") from error
     certificate: bytes = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
     writer.transport.abort()
     return certificate

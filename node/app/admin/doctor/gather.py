@@ -18,6 +18,7 @@ from pathlib import Path
 from statistics import median
 
 from node.app.admin.daemon_status import DaemonInfo, daemon_info
+from node.app.admin.doctor.addresses import local_address, probe_host, probe_port
 from node.app.admin.doctor.backups import read_backups
 from node.app.admin.doctor.damage import with_damage
 from node.app.admin.doctor.devices import probe_devices
@@ -44,16 +45,13 @@ from node.base.threads import run_in_thread
 from node.base.types import Card, CardBody, Genesis, Height, OrgId
 from node.edge.rpc import DaemonUnreachable, OperatorClient, OperatorError
 from node.edge.storage import FileError, SqliteReader, StoreError, is_exposed, read_card, read_genesis
-from node.edge.storage.identity import EVERY_INTERFACE
 from node.edge.storage.keys import KEYS_FOLDER
-from node.edge.transport import Router, probe_tcp
 from node.ledger import system
 from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import View, view
 from node.ledger.errors import LedgerError
 from node.ledger.genesis import verify_genesis
 
-DIAL_TIMEOUT_S = 3.0
 PROBES = 5
 PROBE_BYTES = 4_096
 RECENT_BLOCKS = 1_000
@@ -67,12 +65,13 @@ async def gather(root: Path, *, tests_gpus: bool = False, is_full: bool = False)
     snapshot = await asyncio.to_thread(read_member, folder, settings, daemon)
     snapshot = await run_in_thread(partial(with_damage, snapshot, folder, is_full=is_full))
     write_ms, write_failure = await asyncio.to_thread(_time_writes, root)
-    listen = _local_address(settings.listen)
+    listen = local_address(settings.listen)
     addresses = () if snapshot.card is None else snapshot.card.addresses
     # Try each address only once: every attempt costs the daemon an unfinished TLS handshake.
     targets = tuple(dict.fromkeys((listen, *addresses)))
-    ports = dict(zip(targets, await asyncio.gather(*map(_dial, targets)), strict=True))
+    ports = dict(zip(targets, await asyncio.gather(*map(probe_port, targets)), strict=True))
     connected = [] if daemon is None else [peer.org for peer in daemon.peers if peer.connected]
+    outbound = await probe_outbound(folder, settings, connected)
     sandbox, tested_by_daemon = await probe_sandbox(root, ask_daemon=daemon is not None)
     return replace(
         snapshot,
@@ -81,7 +80,8 @@ async def gather(root: Path, *, tests_gpus: bool = False, is_full: bool = False)
         daemon_failure=failure,
         own_ports=tuple(ports[address] for address in addresses),
         listen_port=ports[listen],
-        outbound=await probe_outbound(folder, settings, connected),
+        outbound=outbound,
+        host=await probe_host(lookup.host for lookup in outbound.lookups if lookup.failure is None),
         unconfined_because=None if sandbox is None else sandbox.reason,
         sandbox_fix="" if sandbox is None else sandbox.fix,
         sandbox_tested_by_daemon=tested_by_daemon,
@@ -348,18 +348,6 @@ def _time_writes(root: Path) -> tuple[float | None, str | None]:
     except OSError as error:
         return None, error.strerror or str(error)
     return round(median(durations_ms), 2), None
-
-
-def _local_address(listen: str) -> str:
-    """The address at which this machine reaches a daemon that listens on `listen`."""
-    host, _, port = listen.rpartition(":")
-    return f"127.0.0.1:{port}" if host in EVERY_INTERFACE else listen
-
-
-async def _dial(address: str) -> PortInfo:
-    """Open a TCP connection, without the proxy, and close it again."""
-    failure = await probe_tcp(Router(), address, DIAL_TIMEOUT_S)
-    return PortInfo(address, failure is None, failure or "open")
 
 
 async def _daemon(root: Path) -> tuple[DaemonInfo | None, str | None]:

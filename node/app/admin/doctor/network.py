@@ -1,10 +1,11 @@
-"""Findings about connectivity: ports and links."""
+"""Findings about the links to peers."""
 
 from collections.abc import Iterator, Sequence
 
-from node.app.admin.daemon_status import PeerInfo
+from node.app.admin.daemon_status import DaemonInfo, PeerInfo
 from node.app.admin.doctor.clocks import OWN_CLOCK_ADVICE, rejects_proposals
 from node.app.admin.doctor.finding import Finding, Severity
+from node.app.admin.doctor.inbound import accepts_connections
 from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.units import counted
@@ -29,80 +30,20 @@ def rotation_advice(snapshot: Snapshot, revoked: Sequence[str]) -> str:
     return f"{renew} any other member runs: lepton keys present FILE"
 
 
-def ports(snapshot: Snapshot) -> Iterator[Finding]:
-    """Whether the daemon listens at the address in the settings, and can be reached at those on the card."""
-    listen = snapshot.listen_port
-    if snapshot.daemon is not None and not listen.open:
-        advice = "check for a firewall on this machine; if `listen` in node.toml was changed, restart the daemon"
-        message = f"cannot connect to {snapshot.listen} from this machine: {listen.says}"
-        yield Finding("ports", Severity.PROBLEM, message, advice)
-    elif snapshot.daemon is None and snapshot.daemon_failure is None and listen.open:
-        advice = (
-            "stop that program, or change `listen` in node.toml and publish the new address: "
-            f"{snapshot.lepton} keys address HOST:PORT"
-        )
-        yield Finding("ports", Severity.PROBLEM, f"another program is using the port of {snapshot.listen}", advice)
-    elif snapshot.daemon is not None:
-        yield Finding("ports", Severity.OK, f"listening on {snapshot.listen}")
-    if snapshot.daemon is None:
-        return
-    dialled_in = any(peer.connected and peer.dialled is False for peer in snapshot.daemon.peers)
-    reached_by = snapshot.daemon.reached_by
-    if snapshot.outbound.proxy is not None and not dialled_in and not any(reached_by.values()):
-        message = "this member is behind a proxy, and no peer has connected to it"
-        advice = "nothing to do if all other members accept connections; otherwise see docs/deploy.md"
-        yield Finding("ports", Severity.NOTE, message, advice)
-        return
-    if reached_by and not any(reached_by.values()) and not dialled_in:
-        addresses = ", ".join(port.address for port in snapshot.own_ports)
-        message = (
-            f"no peer can connect to this member: {' and '.join(sorted(reached_by))} tried {addresses or 'no address'}"
-        )
-        advice = (
-            "open that port in the firewall and forward it to this machine, or publish another address: "
-            f"{snapshot.lepton} keys address HOST:PORT. "
-            "Until then, this member can only make outbound connections"
-        )
-        yield Finding("ports", Severity.WARNING, message, advice)
-        return
-    dialled_in = dialled_in or any(reached_by.values())
-    closed = [port for port in snapshot.own_ports if not port.open]
-    for port in closed:
-        message = f"the published address {port.address} is unreachable from this machine: {port.says}"
-        advice = f"open that port in the firewall, or publish another address: {snapshot.lepton} keys address HOST:PORT"
-        severity = Severity.NOTE if dialled_in else Severity.WARNING
-        yield Finding("ports", severity, message, advice)
-    if snapshot.own_ports and not closed:
-        addresses = ", ".join(port.address for port in snapshot.own_ports)
-        by = "by other members" if dialled_in else "from this machine"
-        yield Finding("ports", Severity.OK, f"the published addresses are reachable {by}: {addresses}")
-
-
 def links(snapshot: Snapshot) -> Iterator[Finding]:
     """Peers that are not connected, were refused, or misbehave."""
     if snapshot.daemon is None:
         return
+    if snapshot.daemon.admission is not None or snapshot.daemon.download is not None:
+        # Links are refused by design until the members have admitted this organisation and it knows their keys.
+        return
     peers = snapshot.daemon.peers
     yield from _refused_by_all(snapshot, peers)
-    revoked = () if snapshot.ledger is None else snapshot.ledger.revoked
-    is_outside = snapshot.ledger is not None and snapshot.ledger.standing in OUTSIDE
     for peer in peers:
         if not peer.connected:
             since = "since startup" if peer.since_s is None else f"for {peer.since_s:,.0f} s"
-            reason = f": {_grpc_reason(peer.failure)}" if peer.failure else ""
-            advice = "ask its operator to run lepton doctor; at least one of you must be able to reach the other"
-            if "tls" in revoked:
-                reason, advice = ": this member's TLS key was revoked", rotation_advice(snapshot, revoked)
-            elif is_outside:
-                reason, advice = ": this organisation is not currently a member", "see quorum"
-            elif peer.failure is not None and CERTIFICATE_UNKNOWN in peer.failure:
-                # After a lost disk this member knows only the genesis, and others may have renewed their certificates.
-                reason = ": its certificate is unknown to this member"
-                advice = (
-                    f"ask its operator for its card.json, then: {snapshot.lepton} network install GENESIS --peer CARD; "
-                    "and restart the daemon"
-                )
-            yield Finding("links", Severity.WARNING, f"{peer.org} is not connected {since}{reason}", advice)
+            reason, advice = _why_unconnected(snapshot, snapshot.daemon, peer)
+            yield Finding("links", Severity.WARNING, f"{peer.org} is not connected {since}: {reason}", advice)
         for kind, count in sorted(peer.refused.items()):
             message = f"{peer.org} was refused {counted(count, 'time')}: {kind}"
             yield Finding("links", Severity.NOTE, message, _REFUSAL_ADVICE.get(kind, "check the log"))
@@ -124,6 +65,43 @@ def links(snapshot: Snapshot) -> Iterator[Finding]:
         inbound = len(connected) - outbound
         message = f"{len(connected)} of {len(peers)} peers connected: {outbound} outbound, {inbound} inbound"
         yield Finding("links", Severity.OK, message)
+
+
+def _why_unconnected(snapshot: Snapshot, daemon: DaemonInfo, peer: PeerInfo) -> tuple[str, str]:
+    """The reason why there is no link to the peer, and the advice."""
+    ledger = snapshot.ledger
+    if ledger is not None and "tls" in ledger.revoked:
+        return "this member's TLS key was revoked", rotation_advice(snapshot, ledger.revoked)
+    if ledger is not None and ledger.standing in OUTSIDE:
+        return "this organisation is not currently a member", "see quorum"
+    failure = peer.failure or "no connection was made"
+    if CERTIFICATE_UNKNOWN in failure:
+        return _unknown_certificate(snapshot, daemon)
+    reason = _grpc_reason(failure)
+    ask = "ask its operator to run lepton doctor"
+    if CERTIFICATE_REFUSED in failure or peer.refused:
+        # A connection may have been made, so the network is not known to be at fault.
+        return reason, ask
+    if peer.linked_with:
+        reason += f". It is online, with links to {', '.join(peer.linked_with)}"
+        if accepts_connections(daemon):
+            advice = f"{ask}, and check that your firewall and theirs allow connections between the two of you"
+            return f"{reason}, and other peers can connect to this member", advice
+        advice = f"one of you must accept connections: follow the finding in area 'ports', or {ask}"
+        return f"{reason}, but neither of you accepts the other's connections, as when both are behind NAT", advice
+    if any(other.connected for other in daemon.peers):
+        advice = "ask its operator to start the daemon, or to run lepton doctor if it is running"
+        return f"{reason}. It seems to be offline, as no other peer has a link to it", advice
+    return reason, f"{ask}; at least one of you must be able to reach the other"
+
+
+def _unknown_certificate(snapshot: Snapshot, daemon: DaemonInfo) -> tuple[str, str]:
+    reason = "its certificate is unknown to this member"
+    if any(peer.connected for peer in daemon.peers):
+        # This member gets new certificates from the ledger, so the address probably leads to another server.
+        return reason, "wait until this member has caught up; if this persists, ask its operator to run lepton doctor"
+    # After a restore from an old backup, all peers may have renewed their certificates.
+    return reason, f"ask any member for an invite, then run: {snapshot.lepton} network join INVITE"
 
 
 def _conduct(snapshot: Snapshot, peer: PeerInfo) -> Finding:

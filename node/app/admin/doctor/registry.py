@@ -11,8 +11,9 @@ from node.app.admin.doctor.devices import devices
 from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding
 from node.app.admin.doctor.findings import daemon, disk, folder, keys, training, waiting
+from node.app.admin.doctor.inbound import ports
 from node.app.admin.doctor.kernels import kernels
-from node.app.admin.doctor.network import links, ports
+from node.app.admin.doctor.network import links
 from node.app.admin.doctor.outbound import admission, dns, proxy
 from node.app.admin.doctor.permits import unconfirmed_permits
 from node.app.admin.doctor.quorum import quorum

@@ -131,6 +131,30 @@ class PortInfo:
     address: str
     open: bool
     says: str
+    ips: tuple[str, ...] = ()
+    """What its host resolves to; empty if the lookup failed."""
+    is_local: bool = False
+    """Whether one of them belongs to this machine."""
+    certificate: str | None = None
+    """SHA-256 of the TLS certificate that the server presented."""
+
+
+@dataclass(frozen=True, slots=True)
+class RouteInfo:
+    """The route to a peer on another machine."""
+
+    destination: str
+    source: str
+    """This machine's IP address on that route."""
+
+
+@dataclass(frozen=True, slots=True)
+class HostInfo:
+    """This machine's network configuration."""
+
+    routes: tuple[RouteInfo, ...] = ()
+    firewall: str | None = None
+    """The installed program that manages its firewall."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,6 +237,7 @@ class Snapshot:
     listen_port: PortInfo
     """The address in `listen`; open if it accepts connections."""
     outbound: OutboundInfo = OutboundInfo()
+    host: HostInfo = HostInfo()
     unconfined_because: str | None = None
     """Why this machine can't sandbox other members' programs; None if it can."""
     sandbox_fix: str = ""

@@ -59,7 +59,7 @@ LEDGER = LedgerInfo(
     queue=(),
     motions=0,
 )
-OPEN = PortInfo("127.0.0.1:7400", True, "open")
+OPEN = PortInfo("127.0.0.1:7400", True, "open", ("127.0.0.1",), is_local=True, certificate=CERTIFICATE)
 CLOSED = PortInfo("ada.example:7400", False, "Connection refused")
 HEALTHY = Snapshot(
     now_ms=NOW_MS,
@@ -210,20 +210,6 @@ TABLE = {
     "slow disk": (disk(write_ms=80.0), "disk", W, "80.0 ms"),
     "does not listen": (replace(HEALTHY, listen_port=CLOSED), "ports", P, "Connection refused"),
     "port taken": (replace(HEALTHY, daemon=None), "ports", P, "another program"),
-    "not dialled": (replace(HEALTHY, own_ports=(CLOSED,)), "ports", W, "ada.example:7400"),
-    "nobody can dial it": (daemon(reached_by={"bob": (), "cid": ()}), "ports", W, "bob and cid tried 127.0.0.1:7400"),
-    "reached by others, not from here": (
-        replace(daemon(reached_by={"bob": ("ada.example:7400",)}), own_ports=(CLOSED,)),
-        "ports",
-        N,
-        "ada.example:7400",
-    ),
-    "not dialled from here": (
-        replace(peers(bob={"dialled": False}), own_ports=(CLOSED,)),
-        "ports",
-        N,
-        "ada.example:7400",
-    ),
     "renewal failed": (daemon(renewal_failure="no passphrase"), "keys", W, "no passphrase"),
     "twin": (replace(HEALTHY, has_twin=True), "keys", P, "another daemon"),
     "ledger ahead": (ledger(head_time_ms=NOW_MS + 300 * DAY_MS), "clocks", P, "dated 2027-11-11"),
@@ -325,19 +311,6 @@ def test_what_is_wrong_is_said_with_what_to_do(name):
     assert all(not found.advice for found in findings if found.severity is Severity.OK)
 
 
-def test_who_begins_at_a_genesis_that_is_older_than_a_peers_certificate_is_told_to_ask_for_its_card():
-    failure = (
-        "UNAVAILABLE: last error: UNKNOWN: ipv4:10.0.0.1:7400: Tls handshake failed (TSI_PROTOCOL_FAILURE): "
-        "SSL_ERROR_SSL: error:1000007d:SSL routines:OPENSSL_internal:CERTIFICATE_VERIFY_FAILED: "
-        "unable to get local issuer certificate: OK"
-    )
-
-    (told,) = [found for found in examine(gone("dot", failure=failure)) if "dot is not connected" in found.says]
-
-    assert told.says.endswith("its certificate is unknown to this member")
-    assert "network install GENESIS --peer CARD" in told.advice
-
-
 def test_a_silent_member_without_which_four_cannot_go_on_is_not_told_to_wait():
     """One is down and this one's vote log was lost: the height from which on it signs does not come by itself."""
     stands = daemon(silent_because="the vote log was lost", silent_until=103)
@@ -378,7 +351,7 @@ def test_who_is_outside_does_not_take_its_closed_links_for_a_network_that_stands
 
         (told,) = [found for found in findings if found.area == "quorum"]
         assert "cannot see whether the network is committing blocks" in told.says
-        assert "lepton network apply" in told.advice
+        assert "lepton network join INVITE" in told.advice
         links = {found.advice for found in findings if found.area == "links"}
         assert links == {"see quorum"}
 
