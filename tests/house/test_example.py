@@ -21,7 +21,6 @@ FAMILY_FILES_MAX = 5
 """The same for a new model family."""
 USE = """
 import asyncio, json, sys
-from node.edge.rpc import OperatorServer
 from node.testing.cluster import Cluster
 
 async def lepton(folder, *words):
@@ -35,13 +34,10 @@ async def lepton(folder, *words):
 async def main():
     async with Cluster(["ada"], network="memory") as cluster:
         member = cluster["ada"]
-        (member.folder.settings).write_text(f'org = "ada"\\nlisten = "{member.listen}"\\n')
-        server = OperatorServer(member.up.backend, member.folder.root)
-        await server.start()
-        await lepton(str(member.folder.root), "notice", "post", "halt", "We halt on Sunday.", "--yes", "--json")
-        listed = await lepton(str(member.folder.root), "notice", "list", "--json")
-        print(json.dumps([listed, member.up.backend.status()["notices"]]))
-        await server.close()
+        async with member.serving():
+            await lepton(str(member.folder.root), "notice", "post", "halt", "We halt on Sunday.", "--yes", "--json")
+            listed = await lepton(str(member.folder.root), "notice", "list", "--json")
+            print(json.dumps([listed, member.up.backend.status()["notices"]]))
 
 asyncio.run(main())
 """
@@ -54,7 +50,6 @@ from io import StringIO
 from pathlib import Path
 from node.api import Member
 from node.cli.main import main
-from node.edge.rpc import OperatorServer
 from node.testing.cluster import Cluster
 
 printed = {}
@@ -79,10 +74,7 @@ async def start(cluster):
 async def use(lines):
     async with Cluster(["ada", "bob"], network="memory") as cluster, AsyncExitStack() as stack:
         for member in cluster.running:
-            member.folder.settings.write_text(f'org = "{member.org}"\\nlisten = "{member.listen}"\\n')
-            server = OperatorServer(member.up.backend, member.folder.root)
-            await server.start()
-            stack.push_async_callback(server.close)
+            await stack.enter_async_context(member.serving())
         job = ""
         for line in lines:
             if "JOB" in line and not job:

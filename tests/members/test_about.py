@@ -20,7 +20,6 @@ from node.ledger.contracts.membership.contacts import Contact
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import write_genesis
 from tests.tools.coded_rows import LOGISTIC, TREES, coded_rows, job_of
-from tests.tools.sharing import client
 from tests.tools.study_cluster import DAY_MS, study_cluster
 from tests.tools.tree_jobs import tree_members
 
@@ -87,7 +86,7 @@ async def test_the_texts_need_protocol_4(tmp_path):
     [About(), About("a\nb"), About(contact="a" * 201), About(description="\x1b"), About(description="好" * 1_340)],
 )
 async def test_the_ledger_bounds_the_texts_of_a_client_that_does_not(about):
-    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect() as m1:
         orgs, expires_ms = (OrgId("m1"),), net.cluster.clock.now().wall_ms + DAY_MS
         study = studies.StudyTerms("a", "b", orgs, orgs, (), 1, expires_ms, b"{}")
         named = training.named_terms(replace(training.JobOptions(), about=about))

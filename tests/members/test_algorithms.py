@@ -11,7 +11,6 @@ from node.base.codec import encode
 from node.engine.training.algorithms import ALGORITHMS
 from node.ledger.contracts.training import Aggregation, JobTerms
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.tools.exact_sum import NAME, ExactSum
 from tests.tools.proposals import proposal
 
@@ -23,7 +22,7 @@ async def test_members_approve_and_run_an_exact_sum_once_it_is_registered(monkey
     secure = Aggregation(secure=True, max_update_billionths=10**9)
     method, payload = proposal(JobTerms("Sum", "tests", (), 1, 3, recipe), secure)
     async with Cluster(members=3, network="memory") as cluster, AsyncExitStack() as stack:
-        clients = {member.org: await client_of(stack, member, []) for member in cluster.running}
+        clients = {member.org: await stack.enter_async_context(member.connect(say=print)) for member in cluster.running}
         files = {org: cluster[org].folder.root / "numbers.txt" for org in clients}
         for org, file in files.items():
             file.write_text("\n".join(map(str, NUMBERS[org])))

@@ -3,11 +3,11 @@
 from node.ledger.contracts.access import Fetch, Operation
 from node.testing.cluster import Cluster
 from tests.members.test_audit_trail import audit, entries, recorded
-from tests.tools.sharing import add_rows, client, fetched, grant, say
+from tests.tools.sharing import add_rows, fetched, grant, say
 
 
 async def test_fetch_counts_only_if_the_owner_served_it(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(owner := cluster["m2"]) as member:
+    async with Cluster(2, network="memory") as cluster, (owner := cluster["m2"]).connect() as member:
         await add_rows(cluster, "m2/rows", "age\n" + "41\n" * 30, tmp_path)
         basis = await grant(cluster, "m2/rows", "m1", Operation.DOWNLOAD)
         # The recipient records a fetch, but never asks for the key.

@@ -19,7 +19,7 @@ from node.ledger.contracts.access import Operation
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in
-from tests.tools.sharing import PURPOSE, add_rows, client, fetched, use_held_keys
+from tests.tools.sharing import PURPOSE, add_rows, fetched, use_held_keys
 from tests.tools.study_cluster import Studies, study_cluster
 from tests.tools.tree_jobs import HEADER, tree_job, tree_members, tree_rows
 
@@ -54,7 +54,7 @@ async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path)
         asker, owner = bench.cluster["m1"], bench.cluster["m2"]
         study = (await bench.propose()).hex()
         await bench.approve("m1")
-        async with client(owner) as member, client(asker) as analyst:
+        async with owner.connect() as member, asker.connect() as analyst:
             with acting_as(ANN):
                 await bench.cluster.until_height((await member.studies.approve(study, "rows.csv")).height)
             await analyst.stats.count()
@@ -82,7 +82,7 @@ async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path)
 
 @pytest.mark.tier("release")
 async def test_an_approval_names_the_columns_that_it_leaves_out():
-    async with study_cluster(2, analyst=False) as bench, client(owner := bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, (owner := bench.cluster["m2"]).connect() as member:
         await member.studies.approve((await bench.propose()).hex(), "rows.csv", omit=["age"])
 
         (approval,) = await entries(owner, "study-approved")
@@ -92,7 +92,7 @@ async def test_an_approval_names_the_columns_that_it_leaves_out():
 
 @pytest.mark.tier("release")
 async def test_queries_name_the_version_on_which_a_study_resumed_and_who_accepted_it(tmp_path):
-    async with study_cluster(2, analyst=False) as bench, client(bench.cluster["m2"], say=print) as member:
+    async with study_cluster(2, analyst=False) as bench, bench.cluster["m2"].connect(say=print) as member:
         owner = bench.cluster["m2"]
         use_held_keys(member, owner)
         header, *rows = (owner.folder.root / "rows.csv").read_text().splitlines()
@@ -125,7 +125,7 @@ async def test_queries_name_the_version_on_which_a_study_resumed_and_who_accepte
 
 @pytest.mark.tier("release")
 async def test_proposals_have_their_ids_and_belong_to_the_approved_data():
-    async with study_cluster(1, analyst=False) as bench, client(owner := bench.cluster["m1"]) as member:
+    async with study_cluster(1, analyst=False) as bench, (owner := bench.cluster["m1"]).connect() as member:
         with acting_as(ANN):
             study = await bench.propose()
         with acting_as(BOB):
@@ -192,7 +192,11 @@ async def test_a_job_is_recorded_once_despite_a_restart(tmp_path):
 
 async def test_a_task_a_fetch_an_export_and_a_removal_are_recorded(tmp_path):
     (task := tmp_path / "task.toml").write_text(f'program = "statistics"\npurpose = "{PURPOSE}"\ndata = ["m2/rows"]\n')
-    async with Cluster(2, network="memory") as cluster, client(cluster["m1"]) as asker, client(cluster["m2"]) as member:
+    async with (
+        Cluster(2, network="memory") as cluster,
+        cluster["m1"].connect() as asker,
+        cluster["m2"].connect() as member,
+    ):
         owner = cluster["m2"]
         use_held_keys(member, owner)
         await add_rows(cluster, "m2/rows", "age,note\n" + "41,Zebedee\n" * 30, tmp_path)
@@ -220,7 +224,7 @@ async def test_a_task_a_fetch_an_export_and_a_removal_are_recorded(tmp_path):
 
 
 async def test_an_unwritable_trail_stops_uses_and_approvals_but_no_withdrawal():
-    async with study_cluster(2, analyst=False) as bench, client(bench.cluster["m2"]) as member:
+    async with study_cluster(2, analyst=False) as bench, bench.cluster["m2"].connect() as member:
         study, other = await bench.start(), await bench.propose(name="b")
         break_trail(bench.cluster["m2"])
 
@@ -234,7 +238,7 @@ async def test_a_withdrawal_without_the_daemon_and_a_restore_are_recorded(monkey
     monkeypatch.setenv("SUDO_USER", "carol")
     async with study_cluster(2, analyst=False) as bench:
         study, owner = await bench.start(), bench.cluster["m2"]
-        async with client(owner):
+        async with owner.connect():
             pass
         await bench.cluster.kill("m2")
 

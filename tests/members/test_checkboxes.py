@@ -4,7 +4,6 @@ import pytest
 
 from tests.members.test_missing_codes import model_of
 from tests.tools.coded_rows import LOGISTIC, TREES, job_of
-from tests.tools.sharing import client
 from tests.tools.study_cluster import study_cluster
 from tests.tools.tree_jobs import tree_members
 
@@ -44,7 +43,7 @@ async def test_a_study_counts_empty_cells_as_no():
             (net.cluster[org].folder.root / "marks.csv").write_text(rows(*spelling))
             await net.approve(org, "marks.csv")
 
-        async with client(net.cluster["m1"]) as owner:
+        async with net.cluster["m1"].connect() as owner:
             result = await owner.stats.crosstab("smoker", "ill", study=net.id.hex())
 
     assert [[cell.value for cell in row[1:3]] for row in result.report.tables[0].rows[:2]] == [[208, 72], [32, 48]]

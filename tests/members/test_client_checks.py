@@ -9,7 +9,7 @@ from node.api.session import Session
 from node.base.errors import ExplainedError
 from node.ledger.contracts.resources import Amount, Apply
 from node.testing.cluster import Cluster
-from tests.tools.sharing import client, say
+from tests.tools.sharing import say
 
 LONG = "x" * 1001
 
@@ -23,7 +23,7 @@ async def test_invalid_arguments_never_reach_the_ledger(tmp_path, monkeypatch):
     task.write_text('program = "p.py"\nsplit = 1\nrun_at_most = "400 d"\n')
     (tmp_path / "p.py").write_text("def run(item, data, config): pass\n")
     terms = {"data": ["rows"], "purposes": ["a"], "operations": ["train"], "until": "2001-01-01"}
-    async with Cluster(2, network="memory") as cluster, client(cluster["m1"]) as member:
+    async with Cluster(2, network="memory") as cluster, cluster["m1"].connect() as member:
         cases = [
             (lambda: member.data.add(rows, "rows", label=LONG, purpose=""), "the label has 1,001 characters"),
             (lambda: member.data.add(rows, "rows", label="", purpose=""), "the name of column 1 has 201"),
@@ -46,7 +46,7 @@ async def test_invalid_arguments_never_reach_the_ledger(tmp_path, monkeypatch):
 
 
 async def test_renewing_an_application_says_that_it_is_not_granted_yet():
-    async with Cluster(2, network="memory") as cluster, client(cluster["m1"]) as member:
+    async with Cluster(2, network="memory") as cluster, cluster["m1"].connect() as member:
         applied = await say(cluster, "m1", "resources", "apply", Apply(Amount(1, 1), 3_600_000, 3_600_000))
 
         with pytest.raises(InvalidArgument, match="has not been granted yet"):

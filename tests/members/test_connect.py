@@ -7,7 +7,6 @@ from subprocess import PIPE
 import pytest
 
 from node.testing.cluster import Cluster
-from tests.tools.sharing import client
 
 pytestmark = pytest.mark.real_exec
 
@@ -36,7 +35,7 @@ os.wait()
 
 
 async def test_script_exits_cleanly_without_closing_its_connection():
-    async with Cluster(1, network="memory") as cluster, client(cluster["m1"]):
+    async with Cluster(1, network="memory") as cluster, cluster["m1"].connect():
         command = [sys.executable, "-W", "error", "-c", SCRIPT, cluster["m1"].folder.root]
         script = await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE)
         output, errors = await script.communicate()

@@ -7,7 +7,6 @@ from node.testing.cluster import Cluster
 from tests.members.test_figures import RECIPE, shown, write_rows
 from tests.members.test_http_api import Person
 from tests.members.test_web import dashboard
-from tests.tools.sharing import client
 
 pytestmark = pytest.mark.tier("release")
 
@@ -18,7 +17,7 @@ async def test_a_member_that_left_counts_as_a_new_participant():
     async with (
         Cluster(3, network="memory") as cluster,
         dashboard(cluster) as (proposer, login, browser),
-        client(cluster["m3"]) as leaver,
+        cluster["m3"].connect() as leaver,
         httpx2.AsyncClient(base_url=login.address, timeout=60, trust_env=False) as http,
     ):
         analyst = Person(http, proposer, "ana", "analyst")

@@ -29,10 +29,9 @@ from tests.tools.damage import (
     findings_of,
     flip_bit,
     run_command,
-    serving,
     truncate,
 )
-from tests.tools.sharing import add_rows, client, use_held_keys
+from tests.tools.sharing import add_rows, use_held_keys
 
 ROWS = "x,y\n" + "".join(f"{at / 40},{int(at % 7 < 7 * at / 40)}\n" for at in range(40))
 DATABASES = ("permits.sqlite", "ledger.sqlite", "votes.log")
@@ -63,7 +62,7 @@ async def populate(cluster, folder):
     (folder / "job.json").write_text(json.dumps({**JOB, "participants": ["m1", "m2"]}))
     (folder / "training.csv").write_text(ROWS)
     async with AsyncExitStack() as stack:
-        clients = {org: await stack.enter_async_context(client(cluster[org], say=print)) for org in ("m1", "m2")}
+        clients = {org: await stack.enter_async_context(cluster[org].connect(say=print)) for org in ("m1", "m2")}
         job = await clients["m1"].jobs.propose(folder / "job.json")
         for org, holder in (("m1", "m2"), ("m2", "m1")):
             use_held_keys(clients[org], cluster[org])
@@ -136,7 +135,7 @@ async def test_damage_is_harmless_or_named_and_repaired(seed, tmp_path):
             assert findings_of(folder) == []
             assert contents(cluster, entries) == before
 
-        async with serving(cluster["m1"]):
+        async with cluster["m1"].serving():
             await run_command("--dir", folder.root, "model", "remove", job)
             await run_command("--dir", folder.root, "data", "remove", "rows", "--yes")
         end_downloads(folder)
@@ -172,7 +171,7 @@ async def test_damaged_model_is_not_used_and_lost_journal_keeps_metrics(tmp_path
     async with Cluster(2, network="memory") as cluster:
         job = await populate(cluster, tmp_path)
         member = cluster["m1"]
-        async with client(member) as own:
+        async with member.connect() as own:
             path = await own.models.file(job)
             sound, times = path.read_bytes(), path.stat()
             # A failing disk changes neither the size nor the time.

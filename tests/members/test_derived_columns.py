@@ -13,12 +13,12 @@ from node.analytics.spec.recipe import encode_recipe
 from node.app.documents.result_page import verify_page
 from tests.members.test_opt_out import DATA, owner, table
 from tests.members.test_web_studies import write_genesis
-from tests.tools.sharing import add_rows, client
+from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import PLAN, study_cluster
 
 
 async def test_an_amendment_derives_columns_and_an_exact_one_permits_a_verifiable_spline(tmp_path):
-    async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(2, analyst=False) as net, net.cluster["m1"].connect() as m1:
         write_genesis(net.cluster)
         await net.start()
         spline = glm_query("score ~ ns(age, knots = 50)", parse_plan(PLAN))

@@ -7,7 +7,6 @@ import pytest
 
 from node.app.daemon import assembly
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.tools.differential.cases import draw
 from tests.tools.differential.compare import compare
 from tests.tools.differential.observe import as_a_job
@@ -33,6 +32,6 @@ async def test_a_generated_job_agrees_with_plain_pytorch(seed, monkeypatch, path
     async with cluster, AsyncExitStack() as stack:
         case = draw(seed, cluster["m1"].folder.root)
         print(case.has, case.recipe["training"])
-        observed = await as_a_job(case, cluster, await client_of(stack, cluster["m1"], []))
+        observed = await as_a_job(case, cluster, await stack.enter_async_context(cluster["m1"].connect(say=print)))
 
         await asyncio.to_thread(compare, case, observed)

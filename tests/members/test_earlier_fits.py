@@ -16,7 +16,7 @@ from node.base.types import ZERO_DIGEST
 from tests.members.test_exact_studies import ACCEPT, EXACT, start_exact
 from tests.members.test_opt_out import DATA, owner, table
 from tests.members.test_web_studies import write_genesis
-from tests.tools.sharing import add_rows, client
+from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import rows_of, study_cluster
 
 MODEL = Glm(response=Variable(column="age"), terms=((Variable(column="score"),),))
@@ -33,7 +33,7 @@ async def refusal(net, query, **changes):
 
 
 async def test_a_query_has_only_the_id_of_its_fit_and_its_page_verifies(tmp_path):
-    async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as analyst:
+    async with study_cluster(2, analyst=False) as net, net.cluster["m1"].connect() as analyst:
         write_genesis(net.cluster)
         await start_exact(net)
         fit = await analyst.stats.glm("age ~ site")
@@ -49,7 +49,7 @@ async def test_a_query_has_only_the_id_of_its_fit_and_its_page_verifies(tmp_path
 
 @pytest.mark.tier("release")
 async def test_rerun_uses_the_repeated_fits_and_keeps_the_file_names(tmp_path):
-    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as analyst:
+    async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect() as analyst:
         await start_exact(net)
         first = await analyst.stats.glm("age ~ score")
         second = await analyst.stats.glm("age ~ 1", weights=first.fitted())

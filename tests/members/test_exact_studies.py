@@ -22,7 +22,6 @@ from node.ledger.contracts import studies
 from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed, write_genesis
-from tests.tools.sharing import client
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster, write_rows
 
 EXACT = {"disclosure": "exact"}
@@ -58,7 +57,7 @@ async def test_queries_filter_freely_above_k_pooled_rows_and_continue_without_an
 @pytest.mark.tier("release")
 async def test_approvals_add_levels_only_to_open_columns_and_the_page_verifies(tmp_path):
     columns = PLAN["columns"] | {"sex": {"kind": "categorical", "levels": ("F", "M"), "open": True}}
-    async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(2, analyst=False) as net, net.cluster["m1"].connect() as m1:
         write_genesis(net.cluster)
         write_rows(net.cluster["m2"], [(*row[:2], "D" if row[0] < 30 else row[2], row[3]) for row in rows_of("m2")])
         study, data = await net.propose(EXACT | {"columns": columns}), net.calls("m2").data
@@ -87,7 +86,7 @@ async def test_approvals_add_levels_only_to_open_columns_and_the_page_verifies(t
 
 async def test_a_rare_level_is_published_only_once_confirmed():
     columns = PLAN["columns"] | {"sex": {"kind": "categorical", "levels": ("F", "M"), "open": True}}
-    async with study_cluster(1) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(1) as net, net.cluster["m1"].connect() as m1:
         write_rows(net.cluster["m1"], [*rows_of("m1"), (50, 1, "Jane Doe", 0), (51, 1, "other", 0)])
         study = (await net.propose(EXACT | {"columns": columns})).hex()
 
@@ -204,7 +203,7 @@ async def test_the_egress_policy_forbids_exact_studies_even_after_approval():
 
 
 async def test_before_protocol_4_neither_clients_nor_owners_accept_an_exact_study():
-    async with study_cluster(1, analyst=False, protocol=3) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(1, analyst=False, protocol=3) as net, net.cluster["m1"].connect() as m1:
         guarded = (await net.start()).hex()
 
         with pytest.raises(InvalidArgument, match=r"`disclosure` needs protocol version 4.*network upgrade"):
@@ -215,7 +214,7 @@ async def test_before_protocol_4_neither_clients_nor_owners_accept_an_exact_stud
 
 
 async def test_the_second_approver_sees_and_repeats_the_acceptance():
-    async with study_cluster(1, settings=TWO) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(1, settings=TWO) as net, net.cluster["m1"].connect() as m1:
         study = (await net.propose(EXACT)).hex()
 
         assert (await by(ANA, m1.studies.approve(study, "rows.csv", accept_exact=True))).code == AWAITS_SECOND
@@ -228,7 +227,7 @@ async def test_the_second_approver_sees_and_repeats_the_acceptance():
 
 @pytest.mark.tier("release")
 async def test_the_command_needs_acceptance_despite_yes_and_saves_a_verifiable_page(tmp_path):
-    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]):
+    async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect():
         root, file, page = net.cluster["m1"].folder.root, tmp_path / "study.toml", tmp_path / "count.html"
         write_genesis(net.cluster)
         write_rows(net.cluster["m1"], [(age // 2 * 2, *rest) for age, *rest in rows_of("m1")])

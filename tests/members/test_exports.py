@@ -6,7 +6,7 @@ import pyarrow as pa
 import pytest
 from pyarrow import csv, dataset, parquet
 
-from node.api import InvalidArgument, Member
+from node.api import InvalidArgument
 from node.base.messages import has_code
 from node.base.ml.ports import LearnerError
 from node.edge.vault import SourceRefused
@@ -18,7 +18,7 @@ from node.web.approvals import offered_paths
 from tests.members import test_private_studies as private
 from tests.members.test_opt_out import owner
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
-from tests.tools.sharing import client, grant, use_held_keys
+from tests.tools.sharing import grant, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_members
 
@@ -38,11 +38,11 @@ async def test_a_job_trains_on_both_and_the_vault_stores_both(tmp_path):
     (packed := tmp_path / "visits.csv.gz").write_bytes(gzip.compress(text.encode()))
     table = write_parts(text, folder := tmp_path / "visits.parquet", "ill")
     (tmp_path / "net").mkdir()
-    async with tree_members(tmp_path / "net", 2) as network:
-        m1, m2 = [
-            await network.connections[org].enter_async_context(Member(network.cluster[org].folder.root, say=print))
-            for org in ("m1", "m2")
-        ]
+    async with (
+        tree_members(tmp_path / "net", 2) as network,
+        network.cluster["m1"].connect(say=print) as m1,
+        network.cluster["m2"].connect(say=print) as m2,
+    ):
         use_held_keys(m1, network.cluster["m1"])
         id_ = await network.propose(job_of(LOGISTIC))
         await m1.jobs.approve(id_, packed)
@@ -88,7 +88,7 @@ async def test_an_opt_out_keeps_the_repeating_forms_of_all_others(tmp_path):
     header = "record_id,redcap_repeat_instrument,redcap_repeat_instance,age,sbp\n"
     records = [f"{id_},,,{30 + id_},\n{id_},bp,1,,{110 + id_}\n" for id_ in range(1, 21)]
     (packed := tmp_path / "export.csv.gz").write_bytes(gzip.compress((header + "".join(records)).encode()))
-    async with Cluster(1, network="memory") as cluster, client(cluster["m1"], say=print) as member:
+    async with Cluster(1, network="memory") as cluster, cluster["m1"].connect(say=print) as member:
         use_held_keys(member, cluster["m1"])
         await member.data.add(packed, "export", **DESCRIPTION)
 
@@ -120,7 +120,11 @@ async def test_an_opt_out_does_not_change_the_published_count_of_any_form(tmp_pa
 async def test_a_task_reads_a_compressed_data_set(tmp_path):
     (packed := tmp_path / "rows.csv.gz").write_bytes(gzip.compress(coded_rows("70").encode()))
     (task := tmp_path / "task.toml").write_text('program = "statistics"\npurpose = "tests"\ndata = ["m2/rows"]\n')
-    async with Cluster(2, network="memory") as cluster, client(cluster["m1"]) as asker, owner(cluster["m2"]) as member:
+    async with (
+        Cluster(2, network="memory") as cluster,
+        cluster["m1"].connect() as asker,
+        owner(cluster["m2"]) as member,
+    ):
         await cluster.until_height((await member.data.add(packed, "rows", **DESCRIPTION)).height)
         await grant(cluster, "m2/rows", "m1", Operation.STATISTICS)
 
@@ -133,7 +137,7 @@ async def test_a_task_reads_a_compressed_data_set(tmp_path):
 @pytest.mark.tier("release")
 async def test_a_compressed_data_set_needs_protocol_5(tmp_path):
     (packed := tmp_path / "rows.csv.gz").write_bytes(gzip.compress(b"age\n61\n"))
-    async with Cluster(1, network="memory", protocol=4) as cluster, client(cluster["m1"]) as member:
+    async with Cluster(1, network="memory", protocol=4) as cluster, cluster["m1"].connect() as member:
         use_held_keys(member, cluster["m1"])
 
         with pytest.raises(InvalidArgument, match=r"needs protocol version 5.*gunzip"):

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from node.api import Member
 from node.app.authoring.files.jobfile import with_program
 from node.app.daemon.job_files import JobFileRequest
 from node.app.folder.program_files import shared_store
@@ -17,7 +16,7 @@ from node.base.ports import PeerRefused
 from node.base.sandbox.extra_files import STAGED
 from node.base.types import Digest, OrgId
 from node.core.transfer import ChunkSource
-from node.edge.rpc import DaemonRefused, OperatorServer
+from node.edge.rpc import DaemonRefused
 from node.engine.exchange import PIECE_BYTES
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
@@ -68,23 +67,13 @@ def job_file(tmp_path):
     return write(tmp_path, {"job.json": json.dumps(job)}) / "job.json"
 
 
-async def client_of(stack, member, said):
-    member.folder.settings.write_text(
-        f'org = "{member.org}"\nlisten = "{member.listen}"\n[learning]\nunconfined = true\n'
-    )
-    server = OperatorServer(member.up.backend, member.folder.root)
-    await server.start()
-    stack.push_async_callback(server.close)
-    return await stack.enter_async_context(Member(member.folder.root, say=said.append))
-
-
 async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job_file, tmp_path):
     scans = write(tmp_path / "scans", {f"{number}.txt": str(number - 10) for number in range(20)})
     (scans / "more").symlink_to(write(tmp_path / "archive", {f"{number}.txt": "-1" for number in range(40)}))
     said = []
     cluster = Cluster(members=3, network="memory", settings={"learning": {"unconfined": True}})
     async with cluster, AsyncExitStack() as stack:
-        m1, m2, m3 = [await client_of(stack, member, said) for member in cluster.running]
+        m1, m2, m3 = [await stack.enter_async_context(member.connect(say=said.append)) for member in cluster.running]
         proposed = await m1.jobs.propose(job_file)
         await cluster.until_height(proposed.height)
         job, store = proposed.id, shared_store(cluster["m2"].folder) / proposed.transaction.hex()

@@ -35,7 +35,7 @@ from tests.members.test_validation import train, validation_query
 from tests.tools.approvals import write_released
 from tests.tools.forged_sharing import owner, upgrade
 from tests.tools.forgery import forging, refusal
-from tests.tools.sharing import add_rows, client, say, use_held_keys
+from tests.tools.sharing import add_rows, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
 
@@ -281,7 +281,7 @@ async def test_forged_data_set_name_is_not_used_as_a_path(tmp_path):
         grant = await net.grant(data=data)
         await net.cluster.until(lambda: access.store.sealed(view(net.west.up.store.state, "access"), grant, 1))
         shutil.copytree(folder.vault, tmp_path / "backup")
-        async with client(net.west, confirm=lambda _: None, say=lambda _: None) as api:
+        async with net.west.connect(confirm=lambda _: None, say=lambda _: None) as api:
             use_held_keys(api, net.west)
             await api.data.exclude("people", column="id", ids=[3])
         await net.cluster.until_height(net.west.height)

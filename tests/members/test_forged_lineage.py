@@ -11,7 +11,7 @@ from node.ledger.contracts import studies
 from node.ledger.contracts.studies.types import Study
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
 from tests.tools.forgery import forging
-from tests.tools.sharing import add_rows, client
+from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import study_cluster
 from tests.tools.tree_jobs import tree_members
 
@@ -94,7 +94,7 @@ async def test_withdrawal_ends_an_amendment_although_the_ledger_denies_that_the_
             await forger.change(f"studies/study/{first.hex()}", Study, approved=("m2",))
             await forger.write({f"studies/study/{second.hex()}": None})
 
-        async with client(net.cluster["m2"]) as owner:
+        async with net.cluster["m2"].connect() as owner:
             await owner.studies.withdraw(first.hex(), "we no longer take part")
 
         assert net.cluster["m2"].up.journal.read().permits(Kind.STUDY) == []

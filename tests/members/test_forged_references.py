@@ -35,12 +35,12 @@ from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS
 from tests.members.test_validation import LATEST, RECIPE, train
 from tests.tools import forged_sharing
 from tests.tools.forgery import forging, refusal
-from tests.tools.sharing import PURPOSE, add_rows, client, grant, use_held_keys
+from tests.tools.sharing import PURPOSE, add_rows, grant, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
 
 async def test_program_that_was_swapped_after_its_review_is_not_allowed(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner, client(cluster[M2]) as other:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner, cluster[M2].connect() as other:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await grant(cluster, DATA, M2, Operation.COMPUTE)
         (tmp_path / "copying.py").write_text(COPYING)
@@ -73,7 +73,7 @@ async def test_continued_job_does_not_inherit_a_planted_participant():
             await forger.change(running, Job, weights=(1, *weights))
             await forger.change(proposed, Proposed, terms=replace(terms, participants=("analyst", *terms.participants)))
 
-        async with client(net.cluster["m1"]) as m1:
+        async with net.cluster["m1"].connect() as m1:
             with pytest.raises(ContinuationError, match="no record of approving for the job: analyst"):
                 await m1.jobs.continue_from(job["id"])
             outcome = await m1.jobs.continue_from(job["id"], without=["analyst"])
@@ -119,7 +119,7 @@ async def test_replica_permit_covers_only_its_version(tmp_path):
 
 async def test_exclusion_does_not_replicate_to_a_planted_holder(tmp_path):
     data = forged_sharing.DATA
-    async with forged_sharing.owner(tmp_path) as net, client(net.west, say=lambda _notice: None) as west:
+    async with forged_sharing.owner(tmp_path) as net, net.west.connect(say=lambda _notice: None) as west:
         await add_rows(net.cluster, data, "id,age\na1,41\na2,42\na3,43\n", tmp_path)
         assert (await net.decide("replicas", "replicate", replicas.Replicate(data, 2, "south"))).accepted
         await net.forger.call("west", "replicas", "replicate", replicas.Replicate(data, 2, "north"))
@@ -167,19 +167,19 @@ async def test_command_approves_the_job_that_it_has_shown(monkeypatch):
                 return answer
 
             monkeypatch.setattr(questions, "confirm_job", review_and_swap)
-            async with client(m1):
+            async with m1.connect():
                 words = ["--dir", str(m1.folder.root), "job", "approve", shown[:12], "--data", str(rows)]
                 result = await asyncio.to_thread(CliRunner().invoke, lepton, words)
 
         assert f"no job {shown}" in str(result.exception)
-        async with client(m1) as owner:
+        async with m1.connect() as owner:
             with pytest.raises(InvalidArgument, match="2 jobs begin"):
                 await owner.jobs.approve(shown[:12], rows)
         assert m1.up.journal.read().permits(Kind.JOB) == []
 
 
 async def test_short_id_does_not_move_when_the_ledger_marks_its_job_as_a_query():
-    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as owner:
+    async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect() as owner:
         terms = JobTerms("Illness", "tests", ("m1",), 1, 1, json.dumps(RECIPE).encode())
         record = await net.cluster["m1"].submit("training", *JobProposal(terms, JobOptions()).call(LATEST))
         shown = record.receipt.transaction.hex()
@@ -194,7 +194,7 @@ async def test_short_id_does_not_move_when_the_ledger_marks_its_job_as_a_query()
 
 
 async def test_short_id_of_a_grant_does_not_move_to_a_decoy(tmp_path):
-    async with forged_sharing.owner(tmp_path) as net, client(net.west) as west:
+    async with forged_sharing.owner(tmp_path) as net, net.west.connect() as west:
         granted = (await net.grant()).hex()
         decoy = granted[:12] + "0" * 52
         record = net.forger.state.get(f"access/request/{granted}".encode())
@@ -205,7 +205,7 @@ async def test_short_id_of_a_grant_does_not_move_to_a_decoy(tmp_path):
 
 
 async def test_revoking_a_twin_under_another_id_names_the_grant_that_remains(tmp_path):
-    async with forged_sharing.owner(tmp_path) as net, client(net.west) as west:
+    async with forged_sharing.owner(tmp_path) as net, net.west.connect() as west:
         granted, twin = (await net.grant()).hex(), "0" * 64
         entries = {key: value for key, value in net.forger.entries("access").items() if granted in key}
         await net.forger.write({key.replace(granted, twin): value for key, value in entries.items()})
@@ -234,7 +234,7 @@ async def test_short_id_does_not_move_to_a_decoy_while_the_daemon_is_down(tmp_pa
 
 
 async def test_job_list_omits_a_record_that_short_ids_take_for_a_query():
-    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as owner:
+    async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect() as owner:
         terms = JobTerms("Illness", "tests", ("m1",), 1, 1, json.dumps(RECIPE).encode())
         record = await net.cluster["m1"].submit("training", *JobProposal(terms, JobOptions()).call(LATEST))
         assert len(await owner.jobs.list()) == 1

@@ -21,7 +21,7 @@ from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS, job_of, propose
 from tests.tools.forgery import forging, refusal
-from tests.tools.sharing import PURPOSE, add_rows, client, grant, say, use_held_keys
+from tests.tools.sharing import PURPOSE, add_rows, grant, say, use_held_keys
 
 WAIT_S = 120
 COPYING = """
@@ -35,14 +35,14 @@ def run(item, data, config):
 
 @asynccontextmanager
 async def held_task(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await owner.privacy.set_budget("patients", epsilon=8)
         await grant(cluster, DATA, M2, Operation.COMPUTE)
         (program := tmp_path / "copying.py").write_text(COPYING)
         await owner.programs.allow(program)
         (file := tmp_path / "task.toml").write_text(f'program = "copying.py"\npurpose = "{PURPOSE}"\ndata = ["{DATA}"]')
-        async with client(cluster[M2]) as requester:
+        async with cluster[M2].connect() as requester:
             id_ = (await requester.tasks.run(file)).transaction
         await cluster.until(owner.tasks.waiting, WAIT_S)
         yield cluster, owner, id_
@@ -81,7 +81,7 @@ async def test_release_waits_until_a_later_result_was_listed_too(tmp_path):
 
 
 async def test_ledger_chooses_neither_the_unit_nor_the_delta_of_a_budget(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         with forging(cluster, M2) as forger:
             await forger.write({f"privacy/unit/{DATA}": "age", f"privacy/spent/{DATA}": 1})
@@ -110,7 +110,7 @@ async def test_task_file_is_served_only_after_its_review(tmp_path):
 
 
 async def test_job_stop_is_a_withdrawal_although_the_ledger_calls_the_job_exact(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M2]) as proposer:
+    async with Cluster(2, network="memory") as cluster, cluster[M2].connect() as proposer:
         await add_rows(cluster, "m2/patients", ROWS, tmp_path)
         job = await propose(cluster)
         id_ = bytes.fromhex(job)
@@ -127,7 +127,7 @@ async def test_job_stop_is_a_withdrawal_although_the_ledger_calls_the_job_exact(
 
 
 async def test_hidden_budget_still_refuses_the_approval_of_a_job_without_privacy(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await owner.privacy.set_budget("patients", epsilon=1)
         await cluster.until_height(cluster[M1].height)
@@ -142,7 +142,7 @@ async def test_hidden_budget_still_refuses_the_approval_of_a_job_without_privacy
 
 
 async def test_forged_fingerprint_does_not_drop_the_hints_of_an_approval(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         job = await propose(cluster)
         id_ = bytes.fromhex(job)
@@ -158,7 +158,7 @@ async def test_forged_fingerprint_does_not_drop_the_hints_of_an_approval(tmp_pat
 
 
 async def test_ledger_cannot_make_an_approval_take_an_earlier_version(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         use_held_keys(owner, cluster[M1])
         await add_rows(cluster, DATA, ROWS, tmp_path)
         (newer := tmp_path / "newer.csv").write_text("\n".join(ROWS.splitlines()[:-9]))

@@ -23,7 +23,7 @@ from node.ledger.contracts.contract import view
 from tests.members.test_validation import RECIPE, train
 from tests.tools.forged_sharing import DATA, owner, upgrade
 from tests.tools.forgery import forging, refusal
-from tests.tools.sharing import add_rows, client, fetched, use_held_keys
+from tests.tools.sharing import add_rows, fetched, use_held_keys
 from tests.tools.study_cluster import study_cluster
 
 PEOPLE = "id,age\n" + "".join(f"p{number},{number}\n" for number in range(30))
@@ -44,7 +44,7 @@ async def sealed_grant(net, data):
 
 
 async def exclude_a_person(member):
-    async with client(member, confirm=lambda question: None, say=print) as api:
+    async with member.connect(confirm=lambda question: None, say=print) as api:
         use_held_keys(api, member)
         await api.data.exclude("people", column="id", ids=["p1"])
 
@@ -171,18 +171,18 @@ async def test_the_ledger_supplies_an_exact_jobs_result_only_after_an_upgrade_or
 async def test_allow_without_writes_a_permit_that_the_upgrade_imports():
     async with study_cluster(2) as net:
         await net.submit("m1", "studies", "allow-without", studies.AllowWithout(await net.start()))
-        async with client(net.cluster["m1"]) as api:
+        async with net.cluster["m1"].connect() as api:
             written = await omissions(api)
 
         await upgrade(net.cluster, "m1")
 
-        async with client(net.cluster["m1"]) as api:
+        async with net.cluster["m1"].connect() as api:
             assert await omissions(api) == written
         assert list(written.values()) == ["active"]
 
 
 async def test_a_forged_allow_without_is_reported_until_it_is_rejected():
-    async with study_cluster(2) as net, client(net.cluster["m1"]) as api:
+    async with study_cluster(2) as net, net.cluster["m1"].connect() as api:
         study, m1 = await net.start(), net.cluster["m1"].up
         with forging(net.cluster, "analyst") as forger:
             await forger.call("m1", "studies", "allow-without", studies.AllowWithout(study))

@@ -15,7 +15,7 @@ from node.ledger.contracts import access, agreements, resources, rules, sharing,
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, owner, rule_set
-from tests.tools.sharing import PURPOSE, add_rows, client, fetched, say, use_held_keys
+from tests.tools.sharing import PURPOSE, add_rows, fetched, say, use_held_keys
 
 OTHER_VERSION = Refusal.OTHER_VERSION.value
 OTHER_TERMS = Refusal.OTHER_TERMS.value
@@ -29,8 +29,8 @@ async def network(folder, **options):
         net.questions = []
         await add_rows(net.cluster, DATA, "age\n40\n", folder)
         async with (
-            client(net.west, say=net.notes.append, confirm=net.questions.append) as west,
-            client(net.cluster["north"], confirm=net.questions.append) as north,
+            net.west.connect(say=net.notes.append, confirm=net.questions.append) as west,
+            net.cluster["north"].connect(confirm=net.questions.append) as north,
         ):
             use_held_keys(west, net.west)
             yield net, west, north

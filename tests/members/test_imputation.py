@@ -7,7 +7,6 @@ from node.app.documents.result_page import verify_page
 from node.core.permits import EgressPolicy
 from tests.members.test_exact_studies import start_exact
 from tests.members.test_web_studies import write_genesis
-from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
 
@@ -30,7 +29,7 @@ async def test_an_owner_restarts_with_the_same_imputations_and_its_policy_covers
         result = (await net.result(query))["result"]
         assert (result["rows"], result["imputation"]["columns"][0]["missing"]) == (210, 73)
         assert len({net.calls(org).data._rows.row_secret(query) for org in net.owners}) == 3
-        async with client(net.cluster["m1"]) as m1:
+        async with net.cluster["m1"].connect() as m1:
             fit = await m1.stats.result(query.hex())
             await asyncio.to_thread(fit.save, tmp_path / "fit.html")
         assert verify_page(tmp_path / "fit.html", net.cluster.genesis).result | {"id": fit.id} == fit.json

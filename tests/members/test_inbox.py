@@ -33,7 +33,7 @@ from tests.members.test_web import EVIL, dashboard
 from tests.members.test_web_access import proposed, signed_in
 from tests.tools import inbox_items
 from tests.tools.remote_user import token_of, use_laptop
-from tests.tools.sharing import add_rows, client, say
+from tests.tools.sharing import add_rows, say
 
 DATA = "m1/rows"
 
@@ -99,7 +99,7 @@ async def test_all_readers_show_the_same_items_filtered_by_role(tmp_path, monkey
         card = ClusterMember("m3", tmp_path / "m3").card
         Applicants(m1.folder.applicants).keep(card, "127.0.0.1")
         write_card(tmp_path / "m3.json", card)
-        async with client(cluster["m2"]) as m2:
+        async with cluster["m2"].connect() as m2:
             await cluster.until_height((await m2.network.admit(tmp_path / "m3.json")).outcome.height)
         for_approvers = [f"m2 requests access to {DATA}: {EVIL}", "m2 proposed a training job: heart"]
         for_admins = [
@@ -158,7 +158,7 @@ async def test_expired_agreement_does_not_wait(tmp_path):
 
 async def test_first_approval_replaces_its_proposal_and_counts_once(tmp_path):
     two = {"approvals": {"people": 2}}
-    async with Cluster(2, network="memory", settings=two) as cluster, client(cluster["m1"]) as member:
+    async with Cluster(2, network="memory", settings=two) as cluster, cluster["m1"].connect() as member:
         request, _, _ = await ask_of_m1(cluster, tmp_path)
 
         await member.requests.grant(request.hex())

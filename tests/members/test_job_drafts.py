@@ -9,14 +9,13 @@ from node.api.member import known_protocol
 from node.api.training.proposals import prepare
 from node.testing.cluster import Cluster
 from tests.members.test_figures import write_rows
-from tests.members.test_folder_programs import client_of
 
 
 @pytest.mark.parametrize("protocol", [4, 5])
 async def test_pooled_metrics_are_drafted_and_sent_only_from_protocol_5(tmp_path, protocol):
     file, notes = tmp_path / "job.toml", []
     async with Cluster(1, network="memory", protocol=protocol) as cluster, AsyncExitStack() as stack:
-        client = await client_of(stack, cluster["m1"], [])
+        client = await stack.enter_async_context(cluster["m1"].connect(say=print))
         write_rows(cluster["m1"], 100)
 
         text = (await client.jobs.draft(cluster["m1"].folder.root / "rows.csv", label="ill")).text(file)

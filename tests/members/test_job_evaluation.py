@@ -32,7 +32,6 @@ from node.ledger.contracts.training.types import Proposed
 from node.ledger.errors import Unprovable
 from node.testing.cluster import Cluster
 from tests.members.test_figures import RECIPE, write_rows
-from tests.members.test_folder_programs import client_of
 from tests.members.test_http_api import Person
 from tests.members.test_web import approve_job, dashboard
 from tests.tools.evaluated_script import expected_scores, trained_script, write_examples
@@ -87,7 +86,7 @@ def logistic_scores(model, member):
 
 async def test_a_model_is_scored_at_members_that_did_not_train_it(tmp_path):
     async with Cluster(4, network="memory") as cluster, AsyncExitStack() as stack:
-        clients = {member.org: await client_of(stack, member, []) for member in cluster.running}
+        clients = {member.org: await stack.enter_async_context(member.connect(say=print)) for member in cluster.running}
         for member in cluster.running:
             write_distinct_ages(member, ROWS[member.org])
         proposer = clients["m1"]
@@ -147,7 +146,7 @@ async def test_a_large_model_is_trained_and_scored_from_mapped_files(tmp_path, m
     monkeypatch.setattr(ModelEvaluation, "contribute", recording)
     monkeypatch.setattr(Models, "base", base_as_after_a_restart)
     async with Cluster(2, network="memory") as cluster, AsyncExitStack() as stack:
-        proposer, site = [await client_of(stack, member, []) for member in cluster.running]
+        proposer, site = [await stack.enter_async_context(member.connect(say=print)) for member in cluster.running]
         for member in cluster.running:
             write_distinct_ages(member, ROWS[member.org])
         trained = await train(proposer, tmp_path)
@@ -167,7 +166,7 @@ async def test_a_script_is_scored_from_its_model_file(tmp_path):
     model = await asyncio.to_thread(trained_script, tmp_path)
     async with Cluster(2, network="memory", settings={"learning": {"unconfined": True}}) as cluster:
         async with AsyncExitStack() as stack:
-            proposer, site = [await client_of(stack, member, []) for member in cluster.running]
+            proposer, site = [await stack.enter_async_context(member.connect(say=print)) for member in cluster.running]
             data = write_examples(cluster["m2"].folder.root / "own.pt", 20, seed=5)
 
             job = (await proposer.jobs.evaluate(model, ["m2"], metrics=["loss", "mae", "absent"])).id
@@ -185,7 +184,7 @@ async def test_a_script_is_scored_from_its_model_file(tmp_path):
 
 async def test_a_forged_ledger_cannot_turn_an_approved_evaluation_into_training(tmp_path):
     async with Cluster(2, network="memory") as cluster, AsyncExitStack() as stack:
-        proposer, site = [await client_of(stack, member, []) for member in cluster.running]
+        proposer, site = [await stack.enter_async_context(member.connect(say=print)) for member in cluster.running]
         owner = cluster["m2"]
         for member in cluster.running:
             write_rows(member, 100)
@@ -222,7 +221,7 @@ async def test_a_forged_ledger_cannot_turn_an_approved_evaluation_into_training(
 
 async def test_a_forged_minimum_is_refused_because_it_would_weaken_the_masks(tmp_path):
     async with Cluster(3, network="memory") as cluster, AsyncExitStack() as stack:
-        proposer, site, _ = [await client_of(stack, member, []) for member in cluster.running]
+        proposer, site, _ = [await stack.enter_async_context(member.connect(say=print)) for member in cluster.running]
         for member in cluster.running:
             write_rows(member, 100)
         job = (await proposer.jobs.evaluate(await train(proposer, tmp_path), ["m1", "m2", "m3"])).id
@@ -249,7 +248,7 @@ async def test_a_forged_minimum_is_refused_because_it_would_weaken_the_masks(tmp
 
 async def test_k_min_applies_to_an_evaluation_that_was_approved_earlier(tmp_path):
     async with Cluster(2, network="memory") as cluster, AsyncExitStack() as stack:
-        proposer, site = [await client_of(stack, member, []) for member in cluster.running]
+        proposer, site = [await stack.enter_async_context(member.connect(say=print)) for member in cluster.running]
         for member in cluster.running:
             write_rows(member, 100)
         job = (await proposer.jobs.evaluate(await train(proposer, tmp_path), ["m1", "m2"])).id

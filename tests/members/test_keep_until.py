@@ -23,7 +23,6 @@ from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed, write_genesis
 from tests.tools.forgery import forging
 from tests.tools.remote_user import token_of
-from tests.tools.sharing import client
 from tests.tools.study_cluster import DAY_MS, WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_members
 
@@ -123,7 +122,7 @@ async def test_a_running_job_is_left_and_purged_while_the_others_keep_their_file
 async def test_each_version_of_a_study_keeps_its_date_at_the_owner_and_the_analyst_despite_a_forgery(tmp_path):
     async with study_cluster(1) as net:
         m1, analyst = net.cluster["m1"], net.cluster["analyst"]
-        async with client(m1) as owner, client(analyst) as asker:
+        async with m1.connect() as owner, analyst.connect() as asker:
             first = (await owner.studies.propose(study_file(tmp_path / "study.toml", day(10)))).id
             approved = await owner.studies.approve(first, "rows.csv")
             await net.cluster.until_height(approved.height)
@@ -252,7 +251,6 @@ async def test_an_older_copy_of_the_folder_is_announced_and_purged_again(tmp_pat
     async with tree_members(tmp_path, 1, 100) as network:
         m1, id_ = network.cluster["m1"], await stored(network, JOB | {"keep_until": day(5)})
         await m1.up.retention.check()
-        await network.connections["m1"].aclose()
         await network.cluster.kill("m1")
         shutil.copytree(m1.folder.root, tmp_path / "backup")
         await network.cluster.restart("m1")
@@ -264,7 +262,7 @@ async def test_an_older_copy_of_the_folder_is_announced_and_purged_again(tmp_pat
 
         network.cluster.clock.ahead_ms = 30 * DAY_MS
         await network.cluster.restart("m1")
-        async with client(m1) as api:
+        async with m1.connect() as api:
             await api.network.publish_contact("makes a block at the new time")
         clock = RetentionClock(m1)
 

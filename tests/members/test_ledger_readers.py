@@ -3,7 +3,6 @@
 from node.api import Question, Review
 from node.base.messages import has_code
 from node.testing.cluster import Cluster
-from tests.tools.sharing import client
 
 
 def readers(question):
@@ -13,7 +12,7 @@ def readers(question):
 async def test_only_questions_that_publish_name_the_other_members():
     questions = []
     review = Review("job", (("Purpose", "research"), ("Who sees it", "The participants.")), (), ())
-    async with Cluster(3, network="memory") as cluster, client(cluster["m1"], confirm=questions.append) as member:
+    async with Cluster(3, network="memory") as cluster, cluster["m1"].connect(confirm=questions.append) as member:
         await member.network.publish_contact("the data office")
         member._session.confirm(Question(review=review, parties=("m2",)))
         member._session.confirm(Question((("data", "m1/rows"),), parties=("m2", "m3")))

@@ -22,7 +22,7 @@ from tests.members.test_web_access import signed_in
 from tests.members.test_web_studies import confirmed
 from tests.tools.linkage_members import inline_request
 from tests.tools.remote_user import token_of
-from tests.tools.sharing import add_rows, client
+from tests.tools.sharing import add_rows
 
 PATIENTS = 'nid,age,"weight, kg"\n' + "".join(f"{at},{20 + at},70\n" for at in range(1, 21)) + ",50,70\n20,41,70\n"
 REGISTRY = "person,stage\n" + "".join(f"{at:04},{at % 4}\n" for at in range(14, 44))
@@ -36,7 +36,11 @@ async def type_at(member, *words):
 
 @pytest.mark.tier("release")
 async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(m1 := cluster["m1"]) as own, client(m2 := cluster["m2"]):
+    async with (
+        Cluster(2, network="memory") as cluster,
+        (m1 := cluster["m1"]).connect() as own,
+        (m2 := cluster["m2"]).connect(),
+    ):
         await add_rows(cluster, "m1/patients", PATIENTS, tmp_path)
         await add_rows(cluster, "m1/excel", "nid\n1.10101E+17\n1.10102E+17\n", tmp_path)
         await add_rows(cluster, "m2/registry", REGISTRY, tmp_path)
@@ -106,7 +110,7 @@ async def test_two_approvers_use_the_dashboard_and_the_api_and_others_see_no_res
     async with (
         Cluster(2, network="memory", settings=settings) as cluster,
         dashboard(cluster) as (m1, login, _),
-        client(cluster["m2"], say=print) as m2,
+        cluster["m2"].connect(say=print) as m2,
         Member(m1.folder.root) as local,
         RemoteMember(login.address, token=token_of(m1, "ben", "approver"), say=print) as ben,
         RemoteMember(login.address, token=token_of(m1, "eve", "analyst")) as eve,

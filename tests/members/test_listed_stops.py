@@ -10,7 +10,7 @@ from node.ledger.contracts.resources import Amount
 from node.testing.cluster import Cluster
 from tests.members.test_permit_commands import DATA, M1, M2, command, only, stop_locally
 from tests.members.test_web import HOUR_MS, dashboard
-from tests.tools.sharing import add_rows, client, grant, say
+from tests.tools.sharing import add_rows, grant, say
 from tests.tools.study_cluster import study_cluster
 
 RULES = rules.RuleSet("open", ("rows",), (), (), rules.Otherwise(rules.Outcome.ALLOW, "Open."))
@@ -31,7 +31,7 @@ async def is_contract_stopped(member):
 
 
 async def test_a_stopped_contract_is_marked_while_the_ledger_stalls(tmp_path):
-    async with Cluster(2) as cluster, client(cluster[M1]) as member:
+    async with Cluster(2) as cluster, cluster[M1].connect() as member:
         await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
         await say(cluster, M1, "rules", "deploy", rules.Deploy(RULES))
         assert "stopped" not in await command(cluster, "contract", "list")
@@ -46,7 +46,7 @@ async def test_a_stopped_contract_is_marked_while_the_ledger_stalls(tmp_path):
 
 
 async def test_a_new_version_reopens_a_stopped_contract(tmp_path):
-    async with Cluster(1) as cluster, client(cluster[M1]) as member:
+    async with Cluster(1) as cluster, cluster[M1].connect() as member:
         await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
         await say(cluster, M1, "rules", "deploy", rules.Deploy(RULES))
         await member.permits.stop((await only(member, "rule"))["id"])
@@ -74,7 +74,7 @@ async def test_a_stopped_task_is_marked_until_the_ledger_has_the_stop():
 
 
 async def test_another_members_task_is_marked_once_its_grant_is_stopped(tmp_path):
-    async with Cluster(2) as cluster, client(cluster[M1]) as member:
+    async with Cluster(2) as cluster, cluster[M1].connect() as member:
         await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
         basis = await grant(cluster, DATA, M2, Operation.COMPUTE)
         (request,) = await member.requests.list()

@@ -7,7 +7,7 @@ from node.edge.rpc import PENDING
 from node.ledger.contracts import replicas
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
-from tests.tools.sharing import add_rows, client
+from tests.tools.sharing import add_rows
 
 
 async def test_restored_member_is_confirmed_when_it_votes_again(tmp_path):
@@ -45,7 +45,7 @@ async def test_copy_releases_no_replica_while_its_original_exists(tmp_path):
     async with Cluster(2, network="memory") as cluster:
         m1 = cluster["m1"]
         await add_rows(cluster, "m1/rows", "age\n50\n", tmp_path)
-        async with client(m1) as member:
+        async with m1.connect() as member:
             await member.sharing.replicate("rows", "m2")
         await cluster.kill("m1")
         original = shutil.copytree(m1.folder.root, tmp_path / "original")
@@ -55,7 +55,7 @@ async def test_copy_releases_no_replica_while_its_original_exists(tmp_path):
         def has_replica():
             return replicas.replica(view(m1.up.store.state, replicas.NAME), "m1/rows", 1, "m2") is not None
 
-        async with client(m1) as member:
+        async with m1.connect() as member:
             outcome = await member.sharing.release("rows", "m2")
         await add_rows(cluster, "m1/second", "age\n60\n", tmp_path)
         assert outcome.code == PENDING

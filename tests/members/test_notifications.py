@@ -11,9 +11,8 @@ from aiosmtpd.smtp import SMTP
 
 from node.app.folder.login import Login, publish
 from node.app.folder.notification_settings import Notifications
-from node.app.folder.settings import Settings, write_settings
+from node.app.folder.settings import Settings
 from node.base.codec import encode
-from node.edge.rpc import OperatorServer
 from node.ledger.contracts.training import JobTerms, Withdraw
 from node.testing.cluster import Cluster
 from node.web.notifications import notifier
@@ -58,12 +57,9 @@ async def mailbox():
 async def cluster():
     async with Cluster(members=2, network="memory") as members:
         member = members["m1"]
-        write_settings(member.folder.root, Settings(org="m1", listen=member.listen))
         publish(member.folder, Login("http://127.0.0.1:7480", url=URL))
-        operator = OperatorServer(member.up.backend, member.folder.root)
-        await operator.start()
-        yield members
-        await operator.close()
+        async with member.serving():
+            yield members
 
 
 @asynccontextmanager

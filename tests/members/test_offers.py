@@ -19,7 +19,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.resources import Amount, Offer
 from node.testing.cluster import Cluster
 from tests.tools.forgery import forging
-from tests.tools.sharing import client, use_held_keys
+from tests.tools.sharing import use_held_keys
 
 AMOUNT = Amount(1, 2_000)
 OFFER = Offer(AMOUNT, AMOUNT, 3_600_000)
@@ -36,8 +36,8 @@ def offer_file(tmp_path):
 async def network(**options):
     async with (
         Cluster(["north", "west"], network="memory") as cluster,
-        client(cluster["north"]) as north,
-        client(cluster["west"], **options) as west,
+        cluster["north"].connect() as north,
+        cluster["west"].connect(**options) as west,
     ):
         yield cluster, north, west
 

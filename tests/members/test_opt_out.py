@@ -37,7 +37,7 @@ from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed
 from tests.tools.inline_statistics import inline_statistics, statistics_processes  # noqa: F401
 from tests.tools.remote_user import token_of
-from tests.tools.sharing import add_rows, client, fetched, grant, held_vault, use_held_keys
+from tests.tools.sharing import add_rows, fetched, grant, held_vault, use_held_keys
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
 from tests.tools.variants import in_release
@@ -57,7 +57,7 @@ def table(org="m2", rows=None):
 
 @asynccontextmanager
 async def owner(member, **options):
-    async with client(member, **{"say": lambda note: None} | options) as connected:
+    async with member.connect(**{"say": lambda note: None} | options) as connected:
         use_held_keys(connected, member)
         yield connected
 
@@ -290,7 +290,7 @@ async def test_the_held_out_rows_of_a_job_are_no_longer_used():
 
 
 async def test_a_task_runs_only_on_the_new_version(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster["m1"]) as requester:
+    async with Cluster(2, network="memory") as cluster, cluster["m1"].connect() as requester:
         await add_rows(cluster, DATA, table(), tmp_path)
         await grant(cluster, DATA, "m1", Operation.STATISTICS)
         (file := tmp_path / "task.toml").write_text(f'program = "statistics"\npurpose = "tests"\ndata = ["{DATA}"]\n')
@@ -434,7 +434,11 @@ async def test_a_running_job_loses_this_member(tmp_path):
 
 @pytest.mark.parametrize(("unit", "count"), [in_release(None, 300), (budgets.ID, 100)])
 async def test_a_budget_keeps_what_was_spent_and_its_count(tmp_path, unit, count):
-    async with Cluster(2, network="memory") as cluster, owner(cluster["m1"]) as member, client(cluster["m2"]) as other:
+    async with (
+        Cluster(2, network="memory") as cluster,
+        owner(cluster["m1"]) as member,
+        cluster["m2"].connect() as other,
+    ):
         await add_rows(cluster, budgets.DATA, budgets.ROWS, tmp_path)
         (cluster["m2"].folder.root / "rows.csv").write_text(budgets.ROWS)
         await member.privacy.set_budget("visits", epsilon=6.5, unit=unit)

@@ -20,7 +20,7 @@ from node.ledger.contracts.access import Operation
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
 from tests.members.test_opt_out import DATA, DESCRIPTION, assert_results_lack, owner, start_on_data_set, table
-from tests.tools.sharing import add_rows, client, fetched, grant, held_vault, say, use_held_keys
+from tests.tools.sharing import add_rows, fetched, grant, held_vault, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
 
@@ -127,7 +127,7 @@ async def test_a_study_on_a_file_pauses_although_the_backup_lacks_its_data_set(t
 
 
 async def test_tasks_transfers_and_exports_pause_even_if_the_version_comes_back(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(m1 := cluster["m1"]) as requester:
+    async with Cluster(2, network="memory") as cluster, (m1 := cluster["m1"]).connect() as requester:
         m2 = cluster["m2"]
         await add_rows(cluster, DATA, table(), tmp_path)
         await grant(cluster, DATA, "m1", Operation.DOWNLOAD)

@@ -14,7 +14,6 @@ from node.cli.jobs.status import Notices, job_state
 from node.edge.rpc import DaemonRefused
 from node.edge.vault import SourceRefused
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.unit.base.sandbox.test_bundle import write
 
 pytestmark = pytest.mark.usefixtures("forked_programs")
@@ -64,7 +63,7 @@ def job_file(tmp_path):
 async def test_a_job_that_fills_its_output_folders_says_so_and_continues_once_they_are_emptied(job_file):
     cluster = Cluster(members=3, network="memory", settings={"learning": {"unconfined": True, "outputs_mb": 1}})
     async with cluster, AsyncExitStack() as stack:
-        members = [await client_of(stack, member, []) for member in cluster.running]
+        members = [await stack.enter_async_context(member.connect(say=print)) for member in cluster.running]
         first, backend = members[0], cluster["m1"].up.backend
         proposed = await first.jobs.propose(job_file)
         await cluster.until_height(proposed.height)

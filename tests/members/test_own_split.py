@@ -6,7 +6,6 @@ from contextlib import AsyncExitStack
 import pytest
 
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 
 pytestmark = pytest.mark.usefixtures("forked_programs")
 
@@ -38,7 +37,7 @@ async def test_a_program_keeps_its_partition_and_its_split_after_an_early_start(
     (tmp_path / "data.bin").write_text("unused")
     cluster = Cluster(members=3, network="memory", settings={"learning": {"unconfined": True}})
     async with cluster, AsyncExitStack() as stack:
-        m2, m3 = [await client_of(stack, cluster[org], []) for org in ("m2", "m3")]
+        m2, m3 = [await stack.enter_async_context(cluster[org].connect(say=print)) for org in ("m2", "m3")]
         proposed = await m2.jobs.propose(tmp_path / "job.json", start_with=2)
         await cluster.until_height(proposed.height)
 

@@ -35,7 +35,7 @@ from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import proposed, signed_in
 from tests.members.test_web_studies import confirmed
-from tests.tools.sharing import add_rows, client, fetched, grant, say
+from tests.tools.sharing import add_rows, fetched, grant, say
 from tests.tools.study_cluster import ANALYST, study_cluster
 
 M1, M2 = OrgId("m1"), OrgId("m2")
@@ -44,7 +44,7 @@ DATA = "m1/rows"
 
 @asynccontextmanager
 async def granted(tmp_path, **options):
-    async with Cluster(2) as cluster, client(cluster[M1], **options) as member:
+    async with Cluster(2) as cluster, cluster[M1].connect(**options) as member:
         await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
         yield cluster, member, (await grant(cluster, DATA, M2, Operation.DOWNLOAD)).hex()
 
@@ -192,7 +192,7 @@ async def test_a_stop_during_the_prompt_cancels_the_confirmation(tmp_path):
 
 async def test_the_commands_need_neither_the_daemon_nor_a_readable_ledger(tmp_path):
     async with Cluster(2) as cluster:
-        async with client(cluster[M1]):
+        async with cluster[M1].connect():
             await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
             id_ = (await grant(cluster, DATA, M2, Operation.DOWNLOAD)).hex()
         await cluster.kill(M1)
@@ -249,9 +249,7 @@ async def test_the_status_reports_a_malformed_ledger(tmp_path):
 
 
 async def test_a_confirmation_needs_two_people_and_a_stop_voids_the_first(tmp_path):
-    async with study_cluster(2, analyst=False, settings=TWO) as net, client(net.cluster[M1]) as member:
-        with net.cluster[M1].folder.settings.open("a") as settings:
-            settings.write("[approvals]\npeople = 2\n")
+    async with study_cluster(2, analyst=False, settings=TWO) as net, net.cluster[M1].connect() as member:
         id_ = (await only(member, "member"))["id"]
         await by(ANA, member.permits.stop(id_))
 
@@ -357,7 +355,7 @@ async def test_after_losing_the_journal_a_grant_is_confirmed_with_its_agreement(
         owner = await cluster.restart(M1)
         await cluster.until(lambda: owner.up.backend.status()["paused_because"] is None)
 
-        async with client(owner, confirm=questions.append) as member:
+        async with owner.connect(confirm=questions.append) as member:
             assert [claim["kind"] for claim in (await member.status())["unconfirmed"]] == ["agreement", "grant"]
             assert (await member.data.list())[0]["grants"][0]["state"] == "unconfirmed"
             await member.permits.confirm(id_.hex())

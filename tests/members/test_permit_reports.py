@@ -13,7 +13,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_opt_out import owner
 from tests.members.test_permit_commands import DATA, M1, M2, command, granted, only, stop_locally
 from tests.tools.approvals import pending_at
-from tests.tools.sharing import add_rows, client, fetched, grant, say
+from tests.tools.sharing import add_rows, fetched, grant, say
 from tests.tools.study_cluster import ANALYST, WAIT_S, study_cluster
 
 OPEN = rules.RuleSet("open", ("rows",), (), (), rules.Otherwise(rules.Outcome.ALLOW, "Open."))
@@ -56,7 +56,7 @@ async def test_a_stopped_budget_blocks_its_study_but_not_a_released_key(tmp_path
 
 async def test_without_the_daemon_a_rule_is_stopped_and_a_budget_only_lowered(tmp_path):
     async with Cluster(1) as cluster:
-        async with client(cluster[M1]) as member:
+        async with cluster[M1].connect() as member:
             await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
             await say(cluster, M1, "rules", "deploy", rules.Deploy(OPEN))
             await member.privacy.set_budget("rows", epsilon=8)
@@ -115,7 +115,7 @@ async def test_a_grant_that_waits_for_confirmation_is_not_listed_as_lapsed(tmp_p
 
 
 async def test_stopping_an_owner_blocks_a_study_for_everyone_and_an_analyst_only_for_itself():
-    async with study_cluster(2) as net, client(net.cluster[M1]) as member:
+    async with study_cluster(2) as net, net.cluster[M1].connect() as member:
         await net.start()
 
         for org, blocked in ((ANALYST, [ANALYST]), (M2, sorted([ANALYST, M2]))):

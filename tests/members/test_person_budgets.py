@@ -20,7 +20,7 @@ from node.ledger.contracts.training import Aggregation, Approve, JobOptions, Job
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.tools.proposals import proposal
-from tests.tools.sharing import PURPOSE, add_rows, client, say
+from tests.tools.sharing import PURPOSE, add_rows, say
 
 M1, M2 = OrgId("m1"), OrgId("m2")
 DATA, ID = "m1/visits", "patient_id"
@@ -64,8 +64,8 @@ async def force_start(cluster, id_):
 async def test_a_person_level_job_is_charged_trained_and_audited(tmp_path):
     async with (
         Cluster(2, network="memory", settings={"egress": {"unit": ID}}) as cluster,
-        client(cluster[M1]) as owner,
-        client(cluster[M2]) as other,
+        cluster[M1].connect() as owner,
+        cluster[M2].connect() as other,
     ):
         await add_rows(cluster, DATA, ROWS, tmp_path)
         (cluster[M2].folder.root / "rows.csv").write_text(ROWS)
@@ -99,7 +99,7 @@ async def test_a_person_level_job_is_charged_trained_and_audited(tmp_path):
 
 @pytest.mark.tier("release")
 async def test_the_commands_set_and_show_the_unit(tmp_path):
-    async with Cluster(1, network="memory") as cluster, client(cluster[M1]):
+    async with Cluster(1, network="memory") as cluster, cluster[M1].connect():
         await add_rows(cluster, DATA, ROWS, tmp_path)
 
         async def run(*words):
@@ -117,7 +117,7 @@ async def test_the_commands_set_and_show_the_unit(tmp_path):
 
 @pytest.mark.tier("release")
 async def test_the_owner_is_told_why_a_unit_is_rejected(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         for unit, problem in (("patient", f"did you mean {ID}"), ("group_ids", "proposer's program"), ("", "1 to 128")):
             with pytest.raises(InvalidArgument, match=problem):
@@ -144,7 +144,7 @@ async def test_the_owner_is_told_why_a_unit_is_rejected(tmp_path):
     ("protocol", "unit", "declared"), [(3, None, ID), (3, "visit_id", ID), (3, ID, None), (2, ID, None)]
 )
 async def test_a_job_that_misstates_its_unit_is_neither_approved_nor_trained(tmp_path, protocol, unit, declared):
-    async with Cluster(2, network="memory", protocol=protocol) as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory", protocol=protocol) as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await owner.privacy.set_budget("visits", epsilon=8, unit=declared)
         id_ = await propose(cluster, unit, declared, protocol)
@@ -159,7 +159,7 @@ async def test_a_job_that_misstates_its_unit_is_neither_approved_nor_trained(tmp
 
 
 async def test_the_daemon_compares_the_units_even_if_the_ledger_has_charged_the_job(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await owner.privacy.set_budget("visits", epsilon=8, unit=ID)
         id_ = await propose(cluster, ID)
@@ -177,7 +177,10 @@ async def test_the_daemon_compares_the_units_even_if_the_ledger_has_charged_the_
 
 @pytest.mark.parametrize(("unit", "shown"), [(None, "row"), ("visit_id", "person"), ("group_ids", "group")])
 async def test_the_egress_policy_requires_its_unit(unit, shown):
-    async with Cluster(2, network="memory", settings={"egress": {"unit": ID}}) as cluster, client(cluster[M1]) as owner:
+    async with (
+        Cluster(2, network="memory", settings={"egress": {"unit": ID}}) as cluster,
+        cluster[M1].connect() as owner,
+    ):
         id_ = await propose(cluster, unit)
 
         with pytest.raises(DaemonRefused, match=f"egress.unit is {ID}, but the job's ε is per {shown}"):
@@ -192,7 +195,7 @@ async def test_the_egress_policy_requires_its_unit(unit, shown):
 async def test_protocol_2_asks_for_an_upgrade(tmp_path):
     with pytest.raises(JobFileError, match=r"unit needs protocol version 3.* lepton network upgrade"):
         JobProposal(terms_with(ID), JobOptions(PRIVATE)).call(2)
-    async with Cluster(2, network="memory", protocol=2) as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory", protocol=2) as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
 
         with pytest.raises(InvalidArgument, match=r"needs protocol version 3.* lepton network upgrade"):
@@ -200,7 +203,7 @@ async def test_protocol_2_asks_for_an_upgrade(tmp_path):
 
 
 async def test_the_owner_confirms_a_unit_that_no_budget_fixes(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         (cluster[M1].folder.root / "rows.csv").write_text(ROWS)
         probe, honest = await propose(cluster, "visit_id"), await propose(cluster, ID)

@@ -14,7 +14,6 @@ from node.app.authoring.drafts.script import draft_script
 from node.cli.jobs.metrics import print_metrics
 from node.cli.jobs.watch import _watch_until_ended
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, finished, outputs, start
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import write_genesis
@@ -97,13 +96,13 @@ async def test_a_job_selects_like_a_plain_loop_and_only_participants_see_the_sco
     await asyncio.to_thread(draft_script, tmp_path / "train.py", file, tmp_path / "m1.pt")
 
     async with Cluster(members=5, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
-        clients = {org: await client_of(stack, cluster[org], []) for org in (*SITES[1:], "m5")}
+        clients = {org: await stack.enter_async_context(cluster[org].connect(say=print)) for org in (*SITES[1:], "m5")}
         outsider, proposer = clients.pop("m5"), clients["m2"]
         for org in SITES:
             torch.save(sites[org], cluster[org].folder.root / "own.pt")
         job = await proposer.jobs.propose(file, participants=SITES)
         async with AsyncExitStack() as first:
-            everyone = clients | {"m1": await client_of(first, cluster["m1"], [])}
+            everyone = clients | {"m1": await first.enter_async_context(cluster["m1"].connect(say=print))}
             await start(cluster, everyone, job, {org: cluster[org].folder.root / "own.pt" for org in SITES})
         inside, _ = await _watch_until_ended(proposer, job.id)
         outside, _ = await _watch_until_ended(outsider, job.id)

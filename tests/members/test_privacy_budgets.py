@@ -21,7 +21,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Aggregation, Approve, JobTerms, Stop, Used, job
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.proposals import proposal
-from tests.tools.sharing import PURPOSE, add_rows, client, fetched, grant, say
+from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
 
 M1, M2, M3 = OrgId("m1"), OrgId("m2"), OrgId("m3")
 DATA = "m1/patients"
@@ -55,7 +55,7 @@ async def ask(cluster, asker, source, request):
 
 
 async def test_a_budget_is_charged_explained_and_audited(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await owner.privacy.set_budget("patients", epsilon=8)
         id_ = await propose(cluster, 6)
@@ -90,7 +90,7 @@ async def test_a_budget_is_charged_explained_and_audited(tmp_path):
 
 
 async def test_a_stopped_job_is_shown_with_what_it_spent(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await owner.privacy.set_budget("patients", epsilon=8)
         id_ = await propose(cluster, 6)
@@ -107,7 +107,7 @@ async def test_a_stopped_job_is_shown_with_what_it_spent(tmp_path):
 
 
 async def test_copies_of_budgeted_data_cannot_be_trained_on(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         for data in (DATA, "m1/renamed"):
             await add_rows(cluster, data, ROWS, tmp_path)
         for name, rows in (("same.csv", ROWS), ("other.csv", ROWS.replace("31", "32"))):
@@ -138,7 +138,7 @@ async def test_copies_of_budgeted_data_cannot_be_trained_on(tmp_path):
     ],
 )
 async def test_a_job_that_misstates_its_privacy_is_neither_approved_nor_trained(tmp_path, terms, problem):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         id_ = await propose(cluster, **terms)
 
@@ -153,7 +153,7 @@ async def test_a_job_that_misstates_its_privacy_is_neither_approved_nor_trained(
 
 async def test_a_new_budget_stops_an_unpaid_job(tmp_path):
     questions = []
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1], confirm=questions.append) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect(confirm=questions.append) as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         id_ = await propose(cluster)
         await say(cluster, M2, "training", "approve", Approve(bytes.fromhex(id_), ZERO_DIGEST, 10))
@@ -170,14 +170,14 @@ async def test_a_new_budget_stops_an_unpaid_job(tmp_path):
 
 async def test_the_egress_policy_is_enforced_at_approval(tmp_path):
     egress = {"require_secure": True, "epsilon_max": 4, "contributors_min": 3}
-    async with Cluster(2, network="memory", settings={"egress": egress}) as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory", settings={"egress": egress}) as cluster, cluster[M1].connect() as owner:
         with pytest.raises(DaemonRefused, match=r"require_secure .* ε = 5 at .* the job's minimum is 2\. Ask m2"):
             await owner.jobs.approve(await propose(cluster, 5), "rows.csv")
 
 
 async def test_no_key_or_chunk_is_served_until_the_owner_releases_the_key(tmp_path):
     notes = []
-    async with Cluster(3, network="memory") as cluster, client(cluster[M1], say=notes.append) as owner:
+    async with Cluster(3, network="memory") as cluster, cluster[M1].connect(say=notes.append) as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await owner.sharing.replicate("patients", M3)
         state = cluster[M1].up.store.state
@@ -210,7 +210,7 @@ async def test_no_key_or_chunk_is_served_until_the_owner_releases_the_key(tmp_pa
 
 
 async def test_key_is_not_held_if_its_grant_was_revoked_before_any_fetch(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         basis = await grant(cluster, DATA, M2, Operation.TRAIN)
         await cluster.until(lambda: store.sealed(view(cluster[M1].up.store.state, "access"), basis, 1) is not None)
@@ -224,7 +224,7 @@ async def test_key_is_not_held_if_its_grant_was_revoked_before_any_fetch(tmp_pat
 
 
 async def test_task_results_on_budgeted_data_wait_for_review(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner, client(cluster[M2]) as other:
+    async with Cluster(2, network="memory") as cluster, cluster[M1].connect() as owner, cluster[M2].connect() as other:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await owner.privacy.set_budget("patients", epsilon=8)
         await grant(cluster, DATA, M2, Operation.STATISTICS)

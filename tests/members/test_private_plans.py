@@ -5,14 +5,13 @@ import pytest
 from node.api import InvalidArgument
 from node.base.errors import ExplainedError
 from tests.members.test_private_studies import ROWS, add_budgets, table_of
-from tests.tools.sharing import client
 from tests.tools.study_cluster import study_cluster
 
 
 async def test_a_draft_is_confirmed_proposed_and_amended(tmp_path):
     (table := tmp_path / "draft.csv").write_text(table_of("m1"))
     file = tmp_path / "study.toml"
-    async with study_cluster(1) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(1) as net, net.cluster["m1"].connect() as m1:
         await add_budgets(net, tmp_path, unit="id")
         with pytest.raises(InvalidArgument, match="need --disclosure private"):
             await m1.studies.draft(table, epsilon=3)

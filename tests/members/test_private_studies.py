@@ -31,7 +31,7 @@ from node.ledger.contracts.studies import PrivacyLimit
 from tests.members.test_opt_out import owner
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed
-from tests.tools.sharing import add_rows, client
+from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
 COLUMNS = {
@@ -214,7 +214,7 @@ async def test_the_egress_policy_applies_to_the_studys_whole_limit(tmp_path):
 
 
 async def test_an_owner_may_be_left_out_and_the_amendment_keeps_what_was_spent(tmp_path):
-    async with study_cluster(2) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(2) as net, net.cluster["m1"].connect() as m1:
         await start(net, tmp_path)
         await net.run(COUNT)
         await net.submit("m2", studies.CONTRACT, "withdraw", studies.Withdraw(net.id, ""))

@@ -16,7 +16,7 @@ from node.ledger.contracts.training.weights import accurate_weights_of
 from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import M1, M2, job_of
-from tests.tools.sharing import PURPOSE, add_rows, client
+from tests.tools.sharing import PURPOSE, add_rows
 
 ROWS, UNUSED, ROUNDS, EPOCHS, RATE, NORM, EPSILON = 500, 1000, 2, 2, 0.1, 0.5, 8
 
@@ -47,7 +47,7 @@ TABLE = "canary,unused,weight,ill\n" + "".join(f"c{index},,1000,1\n" for index i
 
 async def test_committed_updates_are_clipped_and_carry_the_noise_that_was_paid_for(tmp_path):
     proposal = read_proposal(tmp_path, job=JOB, count=1, protocol=LATEST)
-    async with Cluster(1, network="memory") as cluster, client(cluster[M1]) as member:
+    async with Cluster(1, network="memory") as cluster, cluster[M1].connect() as member:
         await add_rows(cluster, "m1/patients", TABLE, tmp_path)
         id_ = (await cluster[M1].submit("training", *proposal.call(LATEST))).receipt.transaction.hex()
         await member.jobs.approve(id_, data_set="patients")
@@ -81,11 +81,11 @@ async def test_a_job_with_a_unit_publishes_and_weights_by_the_number_of_persons(
         for org in persons:
             lines = [f"p{row % persons[org]},{20 + row % 70},{int(row % 70 > 30)}\n" for row in range(rows[org])]
             (file := cluster[org].folder.root / "visits.csv").write_text("patient_id,age,ill\n" + "".join(lines))
-            async with client(cluster[org]) as member:
+            async with cluster[org].connect() as member:
                 await member.jobs.approve(id_, file, unit="patient_id")
         await cluster.until(lambda: job_of(cluster, id_).state >= JobState.DONE, 60)
         job = job_of(cluster, id_)
-        async with client(cluster[M1]) as member:
+        async with cluster[M1].connect() as member:
             report = await member.models.evaluate(id_)
             shown = json.dumps([await member.jobs.get(id_), await member.models.list(id_)], default=str)
 
@@ -102,7 +102,7 @@ async def test_an_approval_reads_each_cell_alone_and_the_job_takes_its_rate_from
     recipe = JOB["recipe"] | {"columns": columns, "weight": None, "training": training}
     proposal = read_proposal(tmp_path, job=JOB | {"recipe": recipe}, count=1, protocol=LATEST)
     table = "dose;ill\n" + "".join(f"1,{200 + row};{row % 2}\n" for row in range(99)) + "1,5;0\n"
-    async with Cluster(1, network="memory") as cluster, client(cluster[M1]) as member:
+    async with Cluster(1, network="memory") as cluster, cluster[M1].connect() as member:
         (cluster[M1].folder.root / "rows.csv").write_text(table)
         id_ = (await cluster[M1].submit("training", *proposal.call(LATEST))).receipt.transaction.hex()
         with pytest.raises(ExplainedError, match=r"Column dose, row 1: .* reads each cell on its own.*decimal-comma"):

@@ -24,13 +24,11 @@ from node.engine.training.starts import stage_start
 from node.ledger.contracts.studies.store import study_key
 from node.ledger.contracts.studies.types import Study
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, WAIT_S, finished, start
 from tests.members.test_validation import RECIPE, train
 from tests.tools.forgery import forging
 from tests.tools.inline_statistics import inline_statistics, statistics_processes  # noqa: F401
 from tests.tools.scripts import write_data, write_script
-from tests.tools.sharing import client
 from tests.tools.study_cluster import study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
 
@@ -148,7 +146,6 @@ async def test_the_daemon_deletes_what_a_crash_or_a_late_write_has_left(tmp_path
         # As the daemon would call it, without a person.
         await m1.up.purger.purge(bytes.fromhex(id_))
         await network.cluster.until(lambda: not job_logs(m1.folder).read(id_), WAIT_S)
-        await network.connections["m1"].aclose()
         await network.cluster.kill("m1")
         shutil.copytree(tmp_path / "copy", m1.folder.models / id_[:16])
 
@@ -213,7 +210,7 @@ async def test_a_purged_script_does_not_finish_again(tmp_path):
     async with Cluster(members=1, network="memory", settings=SETTINGS) as cluster:
         m1 = cluster["m1"]
         async with AsyncExitStack() as stack:
-            api = await client_of(stack, m1, [])
+            api = await stack.enter_async_context(m1.connect(say=print))
             job = await api.jobs.propose(file)
             await start(cluster, {"m1": api}, job, {"m1": write_data(m1.folder.root / "own.pt")})
             await finished(cluster, job)
@@ -246,7 +243,7 @@ async def test_a_purged_study_loses_its_results_and_keeps_its_history():
         assert all(named_after(member, id_) for member in (m1, analyst) for id_ in ids)
 
         for member in (m1, analyst):
-            async with client(member) as api:
+            async with member.connect() as api:
                 with pytest.raises(DaemonRefused, match="has not ended"):
                     await api.purge(third.hex())
                 with pytest.raises(DaemonRefused, match=f"lepton purge {first.hex()[:16]}"):

@@ -14,7 +14,6 @@ from node.engine.training.all_reduce import AllReduce
 from node.ledger import protocol
 from node.ledger.contracts import membership
 from tests.tools.inline_statistics import inline_statistics  # noqa: F401
-from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.variants import in_release
 
@@ -210,7 +209,7 @@ async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
         keys = record_keys(monkeypatch)
 
         assert len(await levels(net, await net.ask(TABLE))) == 2
-        async with client(net.cluster["m1"]) as member:
+        async with net.cluster["m1"].connect() as member:
             await member.stats.count()
         await net.cluster["m1"].up.backend.inbox()
 

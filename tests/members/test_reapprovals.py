@@ -12,12 +12,11 @@ from node.ledger.contracts.training import JobState
 from tests.members.test_approved_terms import propose_job
 from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.tools.approvals import lose_approval
-from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
 
 async def test_a_study_answers_again_after_its_lost_or_stopped_approval_is_repeated():
-    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as owner:
+    async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect() as owner:
         study, m1 = await net.start(), net.cluster["m1"]
         write_rows(m1, rows_of("m3"), "other.csv")
         lose_approval(m1.folder, study)
@@ -38,7 +37,7 @@ async def test_a_study_answers_again_after_its_lost_or_stopped_approval_is_repea
 
 
 async def test_a_running_job_trains_after_its_lost_approval_is_repeated():
-    async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as owner:
+    async with study_cluster(2, analyst=False) as net, net.cluster["m1"].connect() as owner:
         job, m1 = await propose_job(net, 1, minimum=2), net.cluster["m1"]
         await owner.jobs.approve(job.hex(), "rows.csv")
         assert (await owner.permits.show(job.hex()))["terms"] == {"file": "rows.csv", "options": "none"}
@@ -69,7 +68,7 @@ async def test_replaced_approval_that_the_ledger_accepts_can_be_repeated():
 
 
 async def test_a_repeated_approval_needs_both_approvers():
-    async with study_cluster(1, settings=TWO) as net, client(net.cluster["m1"]) as owner:
+    async with study_cluster(1, settings=TWO) as net, net.cluster["m1"].connect() as owner:
         study = (await net.propose()).hex()
         await by(ANA, owner.studies.approve(study, "rows.csv"))
         await by(BEN, owner.approvals.confirm(study))

@@ -24,7 +24,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import raw, signed_in
 from tests.tools.remote_user import token_of, use_laptop
-from tests.tools.sharing import PURPOSE, add_rows, client, use_held_keys
+from tests.tools.sharing import PURPOSE, add_rows, use_held_keys
 from tests.tools.small_client import Laptop
 
 pytestmark = [pytest.mark.skipif(sandbox.why_not() is not None, reason="needs a sandbox")]
@@ -86,7 +86,7 @@ async def site(members=1, **settings):
     async with (
         Cluster(members, network="memory", settings=settings) as cluster,
         dashboard(cluster) as (m1, login, _),
-        client(m1) as local,
+        m1.connect() as local,
     ):
         with m1.folder.settings.open("a") as file:
             file.writelines(
@@ -158,7 +158,7 @@ async def test_forbidding_the_program_stops_the_task_at_all_members_and_its_retr
     (laptop / "scale.py").write_text("import time\ndef run(item, data, config):\n    time.sleep(600)\n")
     (laptop / "task.toml").write_text('program = "scale.py"\nsplit = 1000\n')
     (laptop / "offer.toml").write_text('cpu = 1\nmemory = "2 GB"\n')
-    async with site(2) as net, net.user("ana", "analyst") as ana, client(net.cluster["m2"]) as lender:
+    async with site(2) as net, net.user("ana", "analyst") as ana, net.cluster["m2"].connect() as lender:
 
         def ranges():
             return [member.up.tasks.status()["task_ranges"] for member in net.cluster.running]
@@ -392,7 +392,7 @@ async def test_backtest_with_a_broken_lender_is_diagnosed_and_retried(laptop, mo
         await run(engine, replace(work, config=dict(feed)), on_result)
 
     monkeypatch.setattr(LocalEngine, "run", with_faults)
-    async with site(2) as net, net.user("ana", "analyst") as ana, client(net.cluster["m2"]) as lender:
+    async with site(2) as net, net.user("ana", "analyst") as ana, net.cluster["m2"].connect() as lender:
         keys_in_memory(net.cluster["m1"])
         await lender.resources.offer(laptop / "offer.toml")
         await lender.programs.allow(laptop / "backtest.py")
@@ -414,7 +414,7 @@ async def test_backtest_with_a_broken_lender_is_diagnosed_and_retried(laptop, mo
 async def test_admin_offers_and_leases_from_a_laptop(laptop, monkeypatch):
     small = Laptop(sys.executable, tuple(COMPLETE_MODULES))
     (laptop / "offer.toml").write_text("cpu = 2\nper_member = { cpu = 1 }\n")
-    async with site(2) as net, net.user("root", "admin") as admin, client(net.cluster["m2"]) as m2:
+    async with site(2) as net, net.user("root", "admin") as admin, net.cluster["m2"].connect() as m2:
         await m2.resources.offer(laptop / "offer.toml")
         await admin.resources.offer("offer.toml")
         lease = await admin.resources.lease("1h", cpu=1, wait="1min")

@@ -13,7 +13,7 @@ from node.edge.rpc.actor import Actor, acting_as
 from node.ledger.contracts import access, agreements, privacy, rules
 from node.ledger.contracts.contract import view
 from tests.tools.forged_sharing import DATA, owner, rule_set
-from tests.tools.sharing import PURPOSE, add_rows, client, say
+from tests.tools.sharing import PURPOSE, add_rows, say
 
 RULES = """
 name = "door"
@@ -46,7 +46,7 @@ async def test_table_predicts_the_decisions_of_the_deployed_contract(net, tmp_pa
     await say(net.cluster, "north", "agreements", "sign", agreements.Sign(agreement))
     questions = []
 
-    async with client(net.west, confirm=questions.append) as member:
+    async with net.west.connect(confirm=questions.append) as member:
         assert [problem["code"] for problem in (await member.contracts.check(file))["troubles"]] == ["unknown-member"]
         for publish in (member.contracts.deploy, member.contracts.upgrade):
             with pytest.raises(InvalidContract, match="rule 2: 'late' matches no member"):
@@ -71,7 +71,7 @@ async def test_doctor_reports_deployed_mistakes_without_changing_decisions(net):
     await say(net.cluster, "west", "rules", "deploy", rules.Deploy(rule_set("now_ms > 2099-06-30")))
     await say(net.cluster, "west", "rules", "upgrade", rules.Upgrade(rule_set("requester == 'nort'"), 100_000))
 
-    async with client(net.west):
+    async with net.west.connect():
         date, name = [finding for finding in examine(await gather(net.west.folder.root)) if finding.area == "rules"]
 
     assert (date.severity, name.severity) == (Severity.PROBLEM, Severity.WARNING)
@@ -87,7 +87,7 @@ async def test_people_decide_while_a_contract_with_a_scheduled_version_is_stoppe
     permits = net.west.up.journal.read().permits(Kind.RULE)
     assert [permit.name.subject for permit in permits] == ["west/door 1", "west/door 3"]
 
-    async with client(net.west) as member:
+    async with net.west.connect() as member:
         listed = [permit for permit in await member.permits.list() if permit["kind"] == "rule"]
         await member.permits.stop(listed[0]["id"])
         await net.cluster.until(lambda: not net.west.up.backend.status()["withdrawals"])
@@ -135,7 +135,7 @@ async def test_two_approvers_see_what_an_upgrade_releases_and_a_stop_drops_it(tm
     questions = []
     async with (
         owner(tmp_path, settings={"approvals": {"people": 2}}) as net,
-        client(net.west, confirm=questions.append) as member,
+        net.west.connect(confirm=questions.append) as member,
     ):
         await add_rows(net.cluster, DATA, "age,name\n41,second\n", tmp_path)
         await member.contracts.deploy(contract("data.version == 2"))

@@ -8,7 +8,6 @@ import torch
 
 from node.app.authoring.drafts.script import draft_script
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import finished, outputs
 from tests.tools.ddp_script import torchrun, write_ddp_script
 from tests.tools.scripts import new_model, write_data
@@ -26,7 +25,7 @@ async def test_two_ranks_follow_the_original_script_under_torchrun(tmp_path):
     settings = {"learning": {"unconfined": True, "workers": 2}}
 
     async with Cluster(members=1, network="memory", settings=settings) as cluster, AsyncExitStack() as stack:
-        client = await client_of(stack, cluster["m1"], [])
+        client = await stack.enter_async_context(cluster["m1"].connect(say=print))
         job = await client.jobs.propose(file)
         await client.programs.allow(job.id)
         approval = await client.jobs.approve(job.id, data)

@@ -9,7 +9,6 @@ from node.app.authoring.drafts.script import draft_script
 from node.base.errors import ExplainedError
 from node.base.sandbox.environments import Environment
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, finished, outputs
 from tests.tools.environments import create_environment
 
@@ -47,7 +46,7 @@ async def test_a_script_keeps_its_state_in_its_own_environment(tmp_path):
 
     async with Cluster(members=1, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
         member = cluster["m1"]
-        client = await client_of(stack, member, [])
+        client = await stack.enter_async_context(member.connect(say=print))
         with member.folder.settings.open("a") as settings:
             settings.write(f'[learning.environments]\nown = "{environment}"\n')
         (own := member.folder.root / "own").write_text("rows")
@@ -80,7 +79,7 @@ async def test_a_missing_module_is_not_blamed_on_the_data(tmp_path):
     draft = await asyncio.to_thread(draft_script, script, file, data, environment=Environment("own", environment))
 
     async with Cluster(members=1, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
-        client = await client_of(stack, cluster["m1"], [])
+        client = await stack.enter_async_context(cluster["m1"].connect(say=print))
         (own := cluster["m1"].folder.root / "own").write_text("rows")
         job = await client.jobs.propose(file)
         with pytest.raises(ExplainedError, match=r"--environment .* own folder.*No module named 'ownlib'") as refusal:

@@ -13,7 +13,6 @@ from node.engine.training.initial_sums import InitialSums
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, WAIT_S, finished, outputs, start
 from tests.tools.script_sums import SCRIPT, expected, write_site
 
@@ -54,10 +53,15 @@ def on_ledger(member, job):
 
 
 async def start_until_paused(cluster, stack, job_file, paused, data):
-    clients = {org: await client_of(stack, cluster[org], []) for org in ("m1", "m2")}
+    clients = {org: await stack.enter_async_context(cluster[org].connect(say=print)) for org in ("m1", "m2")}
     job = await clients["m1"].jobs.propose(job_file)
     async with AsyncExitStack() as before_restart:
-        await start(cluster, {**clients, "m3": await client_of(before_restart, cluster["m3"], [])}, job, data)
+        await start(
+            cluster,
+            {**clients, "m3": await before_restart.enter_async_context(cluster["m3"].connect(say=print))},
+            job,
+            data,
+        )
         await cluster.until(lambda: "reached" in paused, WAIT_S)
     await cluster.kill("m3")
     paused.clear()
@@ -119,7 +123,7 @@ async def test_a_job_fails_instead_of_summing_without_a_member_that_has_left(job
         _, job = await start_until_paused(cluster, stack, job_file, paused, site_files(cluster))
         paused.append("armed")
         await cluster.restart("m3")
-        await (await client_of(stack, cluster["m3"], [])).jobs.leave(job.id)
+        await (await stack.enter_async_context(cluster["m3"].connect(say=print))).jobs.leave(job.id)
         await cluster.until(lambda: not on_ledger(cluster["m1"], job).active, WAIT_S)
         ended, error = on_ledger(cluster["m1"], job), cluster["m1"].up.training.status()["trouble"]
 
@@ -134,10 +138,12 @@ async def test_the_sums_wait_for_a_member_that_round_0_has_dropped(job_file):
     async with Cluster(members=4, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
         data = site_files(cluster)
         pooled = expected(data[org] for org in ORGS)
-        clients = {org: await client_of(stack, cluster[org], []) for org in ("m1", "m2")}
+        clients = {org: await stack.enter_async_context(cluster[org].connect(say=print)) for org in ("m1", "m2")}
         job = await clients["m1"].jobs.propose(job_file, participants=ORGS, minimum=2, deadline_ms=5000)
         async with AsyncExitStack() as before_restart:
-            await start(cluster, {"m3": await client_of(before_restart, cluster["m3"], [])}, job, data)
+            await start(
+                cluster, {"m3": await before_restart.enter_async_context(cluster["m3"].connect(say=print))}, job, data
+            )
         await cluster.kill("m3")
         await start(cluster, clients, job, data)
         first = cluster["m1"]
@@ -157,7 +163,9 @@ async def test_an_approval_names_a_buffer_that_the_job_would_replace(tmp_path):
 
     async with Cluster(members=2, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
         said = []
-        proposer, site = [await client_of(stack, member, said) for member in cluster.running]
+        proposer, site = [
+            await stack.enter_async_context(member.connect(say=said.append)) for member in cluster.running
+        ]
         job = await proposer.jobs.propose(tmp_path / "job.toml")
         await cluster.until_height(cluster["m1"].height)
         await site.programs.allow(job.id)

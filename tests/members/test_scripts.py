@@ -12,7 +12,6 @@ from node.api import InvalidArgument
 from node.app.authoring.drafts.script import draft_script
 from node.engine.training.files import read_finished
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.tools.scripts import LOOP, new_model, write_data, write_script
 
 pytestmark = pytest.mark.usefixtures("forked_programs")
@@ -50,7 +49,7 @@ async def test_one_member_follows_the_original_script(tmp_path):
 
     async with Cluster(members=1, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
         member = cluster["m1"]
-        client = await client_of(stack, member, [])
+        client = await stack.enter_async_context(member.connect(say=print))
         job = await client.jobs.propose(file)
         await start(cluster, {"m1": client}, job, {"m1": write_data(member.folder.root / "own.pt")})
         await finished(cluster, job)
@@ -79,10 +78,12 @@ async def test_excluded_layers_stay_at_their_member_through_a_restart_and_a_cont
     async with Cluster(members=2, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
         first, second = cluster["m1"], cluster["m2"]
         own = {org: write_data(cluster[org].folder.root / "own.pt", seed) for seed, org in enumerate(("m1", "m2"))}
-        client = await client_of(stack, first, said)
+        client = await stack.enter_async_context(first.connect(say=said.append))
         job = await client.jobs.propose(file)
         async with AsyncExitStack() as before_restart:
-            await start(cluster, {"m2": await client_of(before_restart, second, said)}, job, own)
+            await start(
+                cluster, {"m2": await before_restart.enter_async_context(second.connect(say=said.append))}, job, own
+            )
             # Approval empties the output folder, and the job starts with the last approval.
             (outputs(second, job) / "pause").touch()
             await start(cluster, {"m1": client}, job, own)
@@ -91,7 +92,7 @@ async def test_excluded_layers_stay_at_their_member_through_a_restart_and_a_cont
         (outputs(second, job) / "pause").unlink()
         await cluster.restart("m2")
         await finished(cluster, job)
-        clients = {"m1": client, "m2": await client_of(stack, second, said)}
+        clients = {"m1": client, "m2": await stack.enter_async_context(second.connect(say=said.append))}
         states = {
             org: {path.stem: torch.load(path) for path in outputs(cluster[org], job).glob("*.pt")} for org in clients
         }
@@ -133,7 +134,7 @@ async def test_a_job_that_stops_early_pairs_its_last_model_with_that_rounds_excl
 
     async with Cluster(members=1, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
         member = cluster["m1"]
-        client = await client_of(stack, member, said := [])
+        client = await stack.enter_async_context(member.connect(say=(said := []).append))
         job = await client.jobs.propose(file)
         await start(cluster, {"m1": client}, job, {"m1": write_data(member.folder.root / "own.pt")})
         await finished(cluster, job)

@@ -26,7 +26,7 @@ from node.web.attention import self_check
 from node.web.notifications.events import finding_events
 from tests.members.test_metrics import scrape
 from tests.tools.damage import PASSPHRASE, UNRELATED_AREAS, complete_folder, findings_of, flip_bit
-from tests.tools.sharing import add_rows, client, held_vault
+from tests.tools.sharing import add_rows, held_vault
 
 
 @pytest.fixture
@@ -95,7 +95,7 @@ async def test_all_views_show_finding_until_it_is_repaired(cluster, watch):
 async def test_notification_omits_name_chosen_by_peer(cluster, watch, tmp_path):
     vault = cluster["m1"].folder.vault
     await add_rows(cluster, "m2/call-evil", "age\n2\n", tmp_path)
-    async with client(cluster["m2"]) as peer:
+    async with cluster["m2"].connect() as peer:
         await peer.sharing.replicate("call-evil", "m1")
     await cluster.until(lambda: any(vault.glob("replicas/**/*.chunks")))
 

@@ -9,7 +9,6 @@ import pytest
 import safetensors.numpy
 
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 
 pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
 
@@ -33,7 +32,7 @@ async def test_a_continued_job_ends_like_one_without_a_break(tmp_path):
     (tmp_path / "job.json").write_text(json.dumps(JOB))
     cluster, said = Cluster(members=2, network="memory", settings={"learning": {"unconfined": True}}), []
     async with cluster, AsyncExitStack() as stack:
-        clients = {org: await client_of(stack, cluster[org], said) for org in ("m1", "m2")}
+        clients = {org: await stack.enter_async_context(cluster[org].connect(say=said.append)) for org in ("m1", "m2")}
         for org, rows in zip(clients, (40, 160), strict=True):
             lines = (f"{at / rows},{int(at % 7 < 7 * at / rows)}" for at in range(rows))
             (cluster[org].folder.root / "rows.csv").write_text("\n".join(["x,y", *lines]))

@@ -12,7 +12,6 @@ import lepton
 from node.app.jobs.terms import describe_terms
 from node.learning.spec.modelfile import open_model, update_scales
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 from tests.members.test_simulation import network_job, tables
 
 pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
@@ -34,7 +33,7 @@ async def test_a_job_matches_the_simulator_and_its_continuation_survives_dropout
     data = dict(zip(("m1", "m2", "m3", "m4"), tables(tmp_path, 4), strict=True))
     cluster = Cluster(members=4, network="memory", settings={"learning": {"unconfined": True}})
     async with cluster, AsyncExitStack() as stack:
-        client = await client_of(stack, cluster["m1"], [])
+        client = await stack.enter_async_context(cluster["m1"].connect(say=print))
 
         def seen(job, org="m1"):
             return cluster[org].up.backend.jobs(job.transaction)[0]

@@ -9,7 +9,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_remote import register, server
 from tests.members.test_web import dashboard
 from tests.tools.remote_user import token_of, use_laptop
-from tests.tools.sharing import add_rows, client
+from tests.tools.sharing import add_rows
 from tests.tools.small_client import Laptop, fill_in, proposed_id, write_patients
 
 
@@ -44,7 +44,7 @@ async def test_approver_decides_on_linkages(monkeypatch, tmp_path):
     async with (
         Cluster(2, network="memory") as cluster,
         dashboard(cluster) as (m1, login, _),
-        client(cluster["m2"]) as m2,
+        cluster["m2"].connect() as m2,
     ):
         for org in ("m1", "m2"):
             await add_rows(cluster, f"{org}/patients", "nid,age\n1,50\n2,60\n", tmp_path)

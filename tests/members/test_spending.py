@@ -26,7 +26,6 @@ from node.ledger.contracts.privacy import SetBudget
 from node.ledger.contracts.registry import CONTRACTS
 from node.testing.cluster import Cluster
 from tests.members.test_private_studies import LIMIT, count_draws, spent, start
-from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
 MOST = Count(cost=LIMIT * 6 // 10)
@@ -73,7 +72,7 @@ async def test_a_ledger_that_is_set_back_cannot_spend_epsilon_twice(tmp_path):
         await assert_refused(net, await net.ask(MOST), Refusal.OVER_LIMIT)
 
         assert (spent(net), own_spent(net)) == (0, MOST.cost)
-        async with client(net.cluster["m1"]) as owner:
+        async with net.cluster["m1"].connect() as owner:
             (budget,) = await owner.privacy.show("registry")
         assert (budget["spent"], budget["own_spent"], budget["own_limit"]) == (0, MOST.cost, 2 * LIMIT)
         await net.run(Count(cost=LIMIT - MOST.cost))

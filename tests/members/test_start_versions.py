@@ -9,7 +9,6 @@ from contextlib import AsyncExitStack
 import pytest
 
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 
 pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
 
@@ -39,7 +38,10 @@ async def test_the_protocol_decides_the_version(protocol, version, tmp_path):
     cluster = Cluster(members=1, network="memory", protocol=protocol, settings={"learning": {"unconfined": True}})
     said = []
     async with cluster, AsyncExitStack() as stack:
-        client, data = await client_of(stack, cluster["m1"], said), cluster["m1"].folder.root / "data.bin"
+        client, data = (
+            await stack.enter_async_context(cluster["m1"].connect(say=said.append)),
+            cluster["m1"].folder.root / "data.bin",
+        )
         data.write_text("unused")
 
         proposed = await client.jobs.propose(tmp_path / "job.json")

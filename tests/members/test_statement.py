@@ -64,7 +64,6 @@ async def test_statement_names_who_got_a_model_of_joined_rows(tmp_path):
         with pytest.raises(InvalidArgument, match="no agreement begins"):
             await bank.ledger.statement(job)
 
-        await network.connections["m1"].aclose()
         async with dashboard(cluster) as (member, login, _):
             browser = await signed_in(member, login, "viewer", roles=["viewer"])
             _, _, text = await browser.open(f"/history/audit/file?agreement={agreement.hex()}")

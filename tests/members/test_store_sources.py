@@ -9,7 +9,7 @@ from node.api.session import Session
 from node.edge.vault.remote import RemoteStore
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
-from tests.tools.sharing import client, use_held_keys
+from tests.tools.sharing import use_held_keys
 from tests.unit.edge.vault import test_backends, test_ftp
 
 s3, _close_sessions, ftp = test_backends.s3, test_backends._close_sessions, test_ftp.ftp
@@ -19,7 +19,7 @@ WORDS = {"label": "Rows", "purpose": "tests"}
 
 async def test_file_is_added_from_s3_but_not_through_the_dashboard(s3, tmp_path, monkeypatch):
     s3.client().put_object(Bucket="bucket", Key="exports/rows.csv", Body=ROWS)
-    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, admin), client(m1) as member:
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, admin), m1.connect() as member:
         use_held_keys(member, m1)
         # The dashboard has a client of its own.
         monkeypatch.setattr(Session, "vault", lambda _: member._session.vault())

@@ -8,7 +8,7 @@ from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.ledger.contracts import studies
 from tests.members.test_web import dashboard
 from tests.tools.approvals import lose_approval
-from tests.tools.sharing import add_rows, client
+from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import PLAN, rows_of, study_cluster, write_rows
 
 
@@ -32,7 +32,7 @@ async def test_changes_refer_to_the_last_approved_version():
 
         async with dashboard(net.cluster) as (_, _, browser):
             page = html.unescape((await browser.open(f"/studies/{study}"))[2])
-        async with client(net.cluster["m1"], confirm=questions.append) as owner:
+        async with net.cluster["m1"].connect(confirm=questions.append) as owner:
             details = await owner.studies.get(study)
             await owner.studies.approve(study)
 
@@ -158,7 +158,7 @@ async def test_a_refused_approval_does_not_include_a_renamed_column():
         (root / "renamed.csv").write_text((root / "rows.csv").read_text().replace("score", "points"))
         mistake = await net.propose(with_score_as("points"), amends=first)
         await net.approve("m1", "renamed.csv", choices={"include": ["points"]})
-        async with client(net.cluster["m1"]) as owner:
+        async with net.cluster["m1"].connect() as owner:
             await owner.studies.refuse(mistake.hex(), "That was a mistake.")
 
         await net.propose(with_score_as("points"), amends=first)
@@ -174,7 +174,7 @@ async def test_an_approval_that_the_owner_took_back_only_adds_omissions():
         await net.approve("m2")
         mistake = await net.propose(amends=first, quota=7)
         await net.approve("m1", "", choices={"include": ["score"], "omit": ["age"]})
-        async with client(net.cluster["m1"]) as owner:
+        async with net.cluster["m1"].connect() as owner:
             await owner.studies.refuse(mistake.hex(), "That was a mistake.")
 
         await net.propose(amends=first, quota=7)
@@ -194,7 +194,7 @@ async def test_a_refusal_that_arrives_after_the_last_approval_still_takes_the_ap
         mistake = await net.propose(amends=first, quota=7)
         await net.approve("m1", data, choices={"include": ["score"]})
         await net.approve("m2")
-        async with client(net.cluster["m1"]) as owner:
+        async with net.cluster["m1"].connect() as owner:
             await owner.studies.refuse(mistake.hex(), "That was a mistake.")
 
         await net.propose(amends=mistake, quota=7)
@@ -291,7 +291,7 @@ async def test_an_owner_approves_versions_only_in_the_order_of_their_proposals()
 
 @pytest.mark.tier("release")
 async def test_an_amendment_stops_waiting_once_an_awaited_owner_has_approved_a_later_one():
-    async with study_cluster(2, analyst=False) as net, client(net.cluster["m2"]) as other:
+    async with study_cluster(2, analyst=False) as net, net.cluster["m2"].connect() as other:
         first = await net.start()
         earlier, later = await net.propose(amends=first), await net.propose(amends=first, quota=500)
 

@@ -11,7 +11,7 @@ from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.engine.training.algorithms.statistics import OWN_CELLS
 from node.ledger.contracts import studies
 from tests.tools.approvals import approvals_of, pending_at
-from tests.tools.sharing import add_rows, client
+from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import ANALYST, WAIT_S, rows_of, study_cluster, write_rows
 
 SCORED = {"cohorts": {"all": {}, "scored": {"complete": ("score",)}}}
@@ -117,7 +117,7 @@ async def test_changed_data_stops_queries_until_it_is_restored():
 
 
 async def test_a_privacy_budget_stops_queries_on_a_data_set_and_on_its_copy(tmp_path):
-    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as owner:
+    async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect() as owner:
         await add_rows(net.cluster, "m1/rows", (net.cluster["m1"].folder.root / "rows.csv").read_text(), tmp_path)
         on_copy = await net.start()
         await net.propose()

@@ -13,7 +13,6 @@ from node.api import DaemonRefused, InvalidArgument, QueryBlocked, QueryFailed
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.cli.main import lepton
 from node.testing.cluster import Cluster
-from tests.tools.sharing import client
 from tests.tools.study_cluster import ANALYST, study_cluster
 from tests.tools.trial_rows import trial_rows, write_trial
 
@@ -50,8 +49,8 @@ class Pair:
 async def pair(**options):
     async with Cluster(2, network="memory", **options) as cluster, AsyncExitStack() as stack:
         net = Pair(cluster)
-        net.analyst = await stack.enter_async_context(client(cluster["m1"], say=net.notices.append))
-        net.owner = await stack.enter_async_context(client(cluster["m2"], confirm=net.questions.append))
+        net.analyst = await stack.enter_async_context(cluster["m1"].connect(say=net.notices.append))
+        net.owner = await stack.enter_async_context(cluster["m2"].connect(confirm=net.questions.append))
         yield net
 
 
@@ -202,7 +201,7 @@ async def test_a_study_needs_the_upgrade():
 )
 async def test_a_query_tells_a_stopped_daemon_from_a_missing_approval(automatic, awaited):
     notices = []
-    async with study_cluster() as net, client(net.cluster[ANALYST], say=notices.append) as analyst:
+    async with study_cluster() as net, net.cluster[ANALYST].connect(say=notices.append) as analyst:
         await net.start(kinds=(automatic,))
         await net.cluster.kill("m3")
 

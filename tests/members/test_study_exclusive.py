@@ -22,7 +22,6 @@ from tests.members.test_web_studies import confirmed
 from tests.tools.approvals import lose_approval
 from tests.tools.forgery import forging
 from tests.tools.remote_user import token_of
-from tests.tools.sharing import client
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster, write_rows
 
 SHARED = {"exclusive": False}
@@ -43,7 +42,7 @@ async def problems(net, study):
 
 
 async def test_studies_that_are_not_exclusive_share_a_table_but_amendments_still_need_consent():
-    async with study_cluster(analyst=False) as net, client(net.cluster["m2"], confirm=(asked := []).append) as m2:
+    async with study_cluster(analyst=False) as net, net.cluster["m2"].connect(confirm=(asked := []).append) as m2:
         first = await net.propose(SHARED, owners=FIRST)
         await net.approve("m1")
         await net.cluster.until_height((await m2.studies.approve(first.hex(), "rows.csv")).height, WAIT_S)
@@ -177,7 +176,7 @@ async def test_a_draft_without_a_network_is_not_exclusive(tmp_path):
 
 @pytest.mark.tier("release")
 async def test_before_protocol_5_drafts_are_exclusive_and_consent_needs_both_approvers():
-    async with study_cluster(2, analyst=False, protocol=4, settings=TWO) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(2, analyst=False, protocol=4, settings=TWO) as net, net.cluster["m1"].connect() as m1:
         file = net.cluster["m1"].folder.root / "study.toml"
         draft = (await m1.studies.draft(file.with_name("rows.csv"))).text
         assert "\nexclusive" not in draft

@@ -11,14 +11,14 @@ from node.edge.rpc import DaemonRefused, OperatorRefusal
 from node.ledger.contracts import studies
 from tests.members.test_web import dashboard
 from tests.tools.approvals import lose_approval
-from tests.tools.sharing import client, use_held_keys
+from tests.tools.sharing import use_held_keys
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
 EXPOSED = "with and without m2 can reveal single rows"
 
 
 async def test_a_new_study_cannot_use_the_same_table_without_an_owner_until_it_consents():
-    async with study_cluster(2, analyst=False) as net, client(net.cluster["m2"]) as leaver:
+    async with study_cluster(2, analyst=False) as net, net.cluster["m2"].connect() as leaver:
         first, m1 = await net.start(), net.cluster["m1"]
         await net.run()
         await net.cluster.until_height((await leaver.studies.withdraw(first.hex())).height, WAIT_S)
@@ -54,7 +54,7 @@ async def test_without_its_record_an_owner_says_that_it_cannot_tell_tables_apart
 
 
 async def test_a_table_from_outside_the_folder_is_recognized_after_a_new_export(tmp_path):
-    async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"], say=print) as owner:
+    async with study_cluster(2, analyst=False) as net, net.cluster["m1"].connect(say=print) as owner:
         use_held_keys(owner, net.cluster["m1"])
         header, *rows = (net.cluster["m1"].folder.root / "rows.csv").read_text().splitlines()
         export = tmp_path / "export.csv"
@@ -70,7 +70,7 @@ async def test_a_table_from_outside_the_folder_is_recognized_after_a_new_export(
 
 async def test_consent_at_approval_is_explained_and_covers_amendments():
     questions = []
-    async with study_cluster(2, analyst=False) as net, client(net.cluster["m2"], confirm=questions.append) as leaver:
+    async with study_cluster(2, analyst=False) as net, net.cluster["m2"].connect(confirm=questions.append) as leaver:
         first = await net.propose()
         await net.approve("m1")
         await leaver.studies.approve(first.hex(), "rows.csv", allow_without_me=True)
@@ -87,7 +87,7 @@ async def test_consent_at_approval_is_explained_and_covers_amendments():
 
 
 async def test_before_protocol_4_daemons_refuse_a_chain_of_amendments_without_an_owner():
-    async with study_cluster(2, analyst=False, protocol=3) as net, client(net.cluster["m2"]) as leaver:
+    async with study_cluster(2, analyst=False, protocol=3) as net, net.cluster["m2"].connect() as leaver:
         first = await net.start()
         await net.run()
         with pytest.raises(InvalidArgument, match="needs protocol version 4"):

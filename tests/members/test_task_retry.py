@@ -7,7 +7,7 @@ from node.edge.storage import KeyName
 from node.ledger.contracts.agreements import Operation
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS
-from tests.tools.sharing import PURPOSE, add_rows, client, grant
+from tests.tools.sharing import PURPOSE, add_rows, grant
 
 WAIT_S = 120
 PROGRAM = """
@@ -20,8 +20,8 @@ def run(item, data, config):
 async def test_an_item_on_data_is_retried_only_under_its_grant_and_its_log_stays_with_the_data(tmp_path, monkeypatch):
     async with (
         Cluster(2, network="memory") as cluster,
-        client(cluster[M1], confirm=lambda _question: None) as owner,
-        client(cluster[M2]) as requester,
+        cluster[M1].connect(confirm=lambda _question: None) as owner,
+        cluster[M2].connect() as requester,
     ):
         # The keys of an in-process member are not on disk.
         keys = [key for key in cluster[M2].keys.held if key.name is KeyName.DATA]

@@ -33,7 +33,7 @@ from tests.members.test_web_jobs import proposed
 from tests.members.test_web_studies import confirmed
 from tests.tools.approvals import approvals_of
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
-from tests.tools.sharing import add_rows, client, say
+from tests.tools.sharing import add_rows, say
 from tests.tools.study_cluster import DAY_MS, rows_of, study_cluster, write_rows
 from tests.tools.tree_jobs import tree_members
 
@@ -55,14 +55,14 @@ def events(member, name):
 @asynccontextmanager
 async def proposed_study(**terms):
     """A study by another member, and a client of its only owner."""
-    async with study_cluster(1, settings=TWO) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(1, settings=TWO) as net, net.cluster["m1"].connect() as m1:
         yield net, m1, (await net.propose(**terms)).hex()
 
 
 async def test_a_study_needs_two_people_and_the_first_approval_survives_a_restart():
     async with study_cluster(1, settings=TWO) as net:
         study, member = (await net.propose()).hex(), net.cluster["m1"]
-        async with client(member) as m1:
+        async with member.connect() as m1:
             first = await by(ANA, m1.studies.approve(study, "rows.csv", omit=["score"], comment="Ethics checked"))
             stored = FirstApprovals(member.folder).all()
             with pytest.raises(DaemonRefused, match="you gave the first approval"):
@@ -80,7 +80,7 @@ async def test_a_study_needs_two_people_and_the_first_approval_survives_a_restar
             assert not approvals_of(member.folder)
         await net.cluster.kill("m1")
         await net.cluster.restart("m1")
-        async with client(member) as m1:
+        async with member.connect() as m1:
             (waiting,), (listed,) = await m1.approvals.list(), (await m1.status())["first_approvals"]
             second = await by(BEN, m1.approvals.confirm(waiting["id"], comment="同意" * 500))
 
@@ -206,7 +206,7 @@ async def test_a_jobs_program_runs_only_after_the_second_approval():
 
 
 async def test_with_one_person_only_an_admin_or_the_server_approves_their_own_proposal():
-    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as m1:
+    async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect() as m1:
         study = (await by(EVE, net.propose())).hex()
         with pytest.raises(DaemonRefused, match=r"you proposed this.*ask another approver"):
             await by(EVE, m1.studies.approve(study, "rows.csv"))
@@ -276,9 +276,6 @@ async def test_raw_calls_need_two_people_alone_and_in_a_batch_and_taking_back_ne
 async def test_held_results_are_released_only_if_two_people_saw_the_same():
     async with proposed_study() as (net, m1, _):
         member, notices = net.cluster["m1"], []
-        with member.folder.settings.open("a") as settings:
-            settings.write("[approvals]\npeople = 2\n")
-        m1._session.__dict__.pop("settings", None)
         m1._session.__dict__["say"] = notices.append
         store, task = TaskStore(member.folder.tasks), bytes(range(32))
         results = write_results([ItemOutcome(seconds=0, value=1)])

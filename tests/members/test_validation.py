@@ -17,7 +17,6 @@ from node.ledger.contracts import studies
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from tests.tools.approvals import change_hints
-from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
 RECIPE = {
@@ -109,7 +108,7 @@ async def test_a_members_own_codes_apply_to_validation_and_to_its_predictions():
 
         root, notes = net.cluster["m2"].folder.root, []
         (root / "empty.csv").write_text("id,age\n1,\n")
-        async with client(net.cluster["m2"], say=notes.append) as member:
+        async with net.cluster["m2"].connect(say=notes.append) as member:
             answers = (await member.models.predict(job["id"], root / "job.csv")).answers
             assert "using --missing age=999, as in your approval" in notes[0]
             (unknown,) = (await member.models.predict(job["id"], root / "empty.csv")).answers

@@ -3,20 +3,19 @@
 import asyncio
 import json
 import os
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from node.api import InvalidArgument, Member
+from node.api import InvalidArgument
 from node.app.daemon.work_metrics import latest_score, leases_by_role
 from node.app.formats.invites import code_of
 from node.base.ml.ports import LearnerError
 from node.base.ports import LinkError
 from node.base.types import Digest
 from node.core.transfer import ChunkSource
-from node.edge.rpc import OperatorServer
 from node.edge.storage import write_card
 from node.engine.exchange import PIECE_BYTES, Served
 from node.engine.tasks.requests import TaskInput, TaskResult
@@ -30,15 +29,8 @@ from tests.tools.approvals import pending_at
 @asynccontextmanager
 async def operated(count):
     """A cluster, and a client for each of its first three members."""
-    async with Cluster(members=count, network="memory") as cluster, AsyncExitStack() as stack:
-        clients = []
-        for member in cluster.running[:3]:
-            member.folder.settings.write_text(f'org = "{member.org}"\nlisten = "{member.listen}"')
-            server = OperatorServer(member.up.backend, member.folder.root)
-            await server.start()
-            stack.push_async_callback(server.close)
-            clients.append(await stack.enter_async_context(Member(member.folder.root)))
-        yield cluster, clients
+    async with Cluster(members=count, network="memory") as cluster:
+        yield cluster, [member.client for member in cluster.running[:3]]
 
 
 async def propose(cluster, jobs, file, approvers, **terms):

@@ -18,7 +18,6 @@ from node.app.folder.settings import Folder, Settings, SettingsError, Web, write
 from node.app.practice.plan import read_scenario
 from node.base.codec import encode
 from node.base.types import ZERO_DIGEST, OrgId
-from node.edge.rpc import OperatorServer
 from node.ledger.contracts.access import Ask, Grant
 from node.ledger.contracts.agreements import Operation, Terms
 from node.ledger.contracts.resources import Amount
@@ -85,9 +84,7 @@ async def dashboard(cluster, oidc=None, org="m1", **web):
     member = cluster[org]
     settings = Settings(org=org, listen=member.listen, web=Web(**web), oidc=oidc)
     write_settings(member.folder.root, settings)
-    operator = OperatorServer(member.up.backend, member.folder.root)
-    await operator.start()
-    try:
+    async with member.serving():
         serving = asyncio.create_task(Dashboard(member.folder, settings, member.up.backend).run())
         await cluster.until(member.folder.web.exists)
         login = login_of(member.folder)
@@ -97,8 +94,6 @@ async def dashboard(cluster, oidc=None, org="m1", **web):
         serving.cancel()
         with suppress(asyncio.CancelledError):
             await serving
-    finally:
-        await operator.close()
 
 
 async def test_only_links_that_lepton_web_prints_open_the_dashboard():

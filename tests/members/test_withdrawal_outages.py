@@ -28,7 +28,7 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
 from tests.tools.forgery import forging
-from tests.tools.sharing import PURPOSE, add_rows, client, fetched, grant, say, use_held_keys
+from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members, tree_recipe
 
@@ -95,7 +95,6 @@ async def running_job(stack, tmp_path, terms, prepare=None):
     own = await prepare(members) if prepare else {"data": members.files[M2]}
     data = {org: {"data": file} for org, file in members.files.items()} | {M2: own}
     await asyncio.gather(*(client.jobs.approve(id_, **data[org]) for org, client in members.clients.items()))
-    await members.connections[M2].aclose()
 
     def read():
         return training.job(state(members.cluster, "training"), bytes.fromhex(id_))
@@ -222,7 +221,7 @@ async def cluster_with_rows(stack, tmp_path):
 async def run_statistics(member, tmp_path):
     file = tmp_path / "task.toml"
     file.write_text(f'program = "statistics"\npurpose = "{PURPOSE}"\ndata = ["{DATA}"]\n')
-    async with client(member) as requester:
+    async with member.connect() as requester:
         await requester.tasks.run(file)
 
 
@@ -284,7 +283,7 @@ async def test_nothing_derived_from_the_rows_is_sent_after_a_withdrawal(
         if is_stopped:
             await cluster.kill(M2)
             write_settings(owner.folder.root, Settings(org=M2, listen=owner.listen))
-        async with Member(owner.folder.root, **CONFIRM) if is_stopped else client(owner, **CONFIRM) as member:
+        async with Member(owner.folder.root, **CONFIRM) if is_stopped else owner.connect(**CONFIRM) as member:
             await scenario.withdraw(member)
         signed.clear()
         served.clear()

@@ -30,7 +30,7 @@ from tests.members.test_web import dashboard
 from tests.members.test_withdrawal_outages import LOGISTIC, network_job
 from tests.tools.inline_statistics import inline_statistics, statistics_processes  # noqa: F401
 from tests.tools.proposals import proposal
-from tests.tools.sharing import add_rows, client, grant, say, use_held_keys
+from tests.tools.sharing import add_rows, grant, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, Studies, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
 
@@ -60,7 +60,7 @@ async def test_withdrawing_from_another_members_amendment_also_ends_the_active_v
         study = await bench.start()
         amendment = await bench.propose(amends=study)
 
-        async with client(bench.cluster[M2]) as member:
+        async with bench.cluster[M2].connect() as member:
             outcome = await member.studies.withdraw(amendment.hex())
 
             assert (await member.studies.get(study.hex()))["state"] == "withdrawn"
@@ -73,7 +73,7 @@ async def test_ending_only_an_amendment_names_the_version_that_stays_active(org,
         study = await bench.start()
         amendment = await bench.propose(amends=study)
 
-        async with client(bench.cluster[org]) as member:
+        async with bench.cluster[org].connect() as member:
             outcome = await getattr(member.studies, method)(amendment.hex(), "Too many columns.")
 
             assert (await member.studies.get(study.hex()))["state"] == "active"
@@ -116,7 +116,7 @@ async def test_deleting_a_data_set_stops_its_worker_and_refuses_new_queries(tmp_
         await bench.run()
         questions = []
 
-        async with client(owner, confirm=questions.append) as member:
+        async with owner.connect(confirm=questions.append) as member:
             use_held_keys(member, owner)
             removed = await member.data.remove("rows")
 
@@ -128,7 +128,7 @@ async def test_deleting_a_data_set_stops_its_worker_and_refuses_new_queries(tmp_
 
 async def test_deleting_a_version_names_the_versions_and_grants_that_stay_in_use(tmp_path):
     notes = []
-    async with study_cluster(2, analyst=False) as bench, client(bench.cluster[M2], say=notes.append) as member:
+    async with study_cluster(2, analyst=False) as bench, bench.cluster[M2].connect(say=notes.append) as member:
         cluster, owner = bench.cluster, bench.cluster[M2]
         use_held_keys(member, owner)
         rows = (owner.folder.root / "rows.csv").read_text()
@@ -153,7 +153,7 @@ async def test_deleting_a_version_names_the_versions_and_grants_that_stay_in_use
 
 
 async def test_the_list_of_data_sets_names_imported_copies_and_deleted_data(tmp_path):
-    async with study_cluster(2, analyst=False) as bench, client(bench.cluster[M2], say=print) as member:
+    async with study_cluster(2, analyst=False) as bench, bench.cluster[M2].connect(say=print) as member:
         owner = bench.cluster[M2]
         use_held_keys(member, owner)
         await add_rows(bench.cluster, DATA, (owner.folder.root / "rows.csv").read_text(), tmp_path)
@@ -168,7 +168,7 @@ async def test_the_list_of_data_sets_names_imported_copies_and_deleted_data(tmp_
 
 
 async def test_data_that_a_restored_vault_lacks_is_reported_until_it_is_added_again(tmp_path):
-    async with Cluster(2, network="memory") as cluster, client(owner := cluster[M2]) as member:
+    async with Cluster(2, network="memory") as cluster, (owner := cluster[M2]).connect() as member:
         use_held_keys(member, owner)
 
         async def reported():
@@ -235,7 +235,7 @@ async def test_the_command_says_what_the_others_can_still_finish():
     async with study_cluster(2, analyst=False) as bench:
         study = await bench.start()
 
-        async with client(bench.cluster[M2]) as member:
+        async with bench.cluster[M2].connect() as member:
             outcome = await member.studies.withdraw(study.hex())
 
         assert outcome.final
@@ -317,7 +317,7 @@ async def test_refusing_an_amendment_after_approving_it_withdraws_from_it():
         amendment = await bench.propose(amends=await bench.start())
         await bench.approve(M2)
 
-        async with client(bench.cluster[M2]) as member:
+        async with bench.cluster[M2].connect() as member:
             await member.studies.refuse(amendment.hex(), "We changed our mind.")
 
             assert (await member.studies.get(amendment.hex()))["state"] == "withdrawn"
@@ -364,7 +364,6 @@ async def test_a_stopped_member_stores_a_stop_unless_the_job_needs_one_more_sum(
         await members.approve(job := await members.propose(terms))
         folder = members.cluster[M1].folder
         await members.cluster.until(lambda: members.cluster[M1].up.backend.status()["job"] == job)
-        await members.connections[M1].aclose()
         await members.cluster.kill(M1)
 
         words = ["--dir", str(folder.root), "job", "stop", job[:8]]
@@ -374,7 +373,7 @@ async def test_a_stopped_member_stores_a_stop_unless_the_job_needs_one_more_sum(
 
 
 async def test_lists_show_a_pending_withdrawal(tmp_path):
-    async with study_cluster(2, analyst=False) as bench, client(bench.cluster[M2]):
+    async with study_cluster(2, analyst=False) as bench, bench.cluster[M2].connect():
         study, owner = await bench.start(), bench.cluster[M2]
         await add_rows(bench.cluster, DATA, "a,b\n1,2\n", tmp_path)
         request = await grant(bench.cluster, DATA, M1, Operation.DOWNLOAD)

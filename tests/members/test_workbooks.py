@@ -3,7 +3,7 @@
 import pytest
 from pyarrow import parquet
 
-from node.api import DaemonRefused, Member
+from node.api import DaemonRefused
 from node.api.errors import InvalidArgument
 from node.base.messages import Message
 from node.edge.vault import DuplicateVersion
@@ -27,12 +27,10 @@ async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_
     rows = [[60 + row % 31, 20 + row % 47, row % 3 % 2] for row in range(200)]
     sheet = [["weight", "age", "ill"], *rows, [75, 43, 0]]
     layout = {"tables": [{"ref": "A1:C202", "totalsRowCount": 1}], "hidden": range(2, 52)}
-    async with tree_members(tmp_path, 2) as network:
+    said = []
+    async with tree_members(tmp_path, 2) as network, network.cluster["m2"].connect(say=said.append) as m2:
         path = write_sheet(network.files["m1"].with_suffix(".xlsx"), sheet, **layout)
-        m1, said = network.clients["m1"], []
-        m2 = await network.connections["m2"].enter_async_context(
-            Member(network.cluster["m2"].folder.root, say=said.append)
-        )
+        m1 = network.clients["m1"]
         use_held_keys(m2, network.cluster["m2"])
         description = {"label": "Visits", "purpose": "tests"}
         await m2.data.add(path, "visits", read_as=["visible-rows"], **description)

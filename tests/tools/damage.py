@@ -5,7 +5,6 @@ import os
 import re
 import shlex
 import shutil
-from contextlib import asynccontextmanager
 
 from typer.testing import CliRunner
 
@@ -17,8 +16,6 @@ from node.app.folder.settings import Settings, read_settings, write_settings
 from node.app.folder.vaults import write_private
 from node.base.types import Digest
 from node.cli.main import lepton
-from node.edge.rpc import OperatorServer
-from node.edge.storage.genesis import write_genesis_draft
 from node.edge.storage.identity import write_card
 from node.edge.storage.keys import write_key
 from node.ledger.contracts.sharing import Register
@@ -52,8 +49,7 @@ def complete_folder(cluster, member):
     passphrase_file = str(folder.root.parent / "passphrase")
     write_settings(folder.root, Settings(org=member.org, listen=member.listen, passphrase_file=passphrase_file))
     write_card(folder.card, member.card)
-    signatures = dict(zip(cluster.members, cluster.genesis.signatures, strict=True))
-    write_genesis_draft(folder.genesis, cluster.genesis.body, signatures)
+    cluster.write_genesis(member.org)
     for key in member.keys.held:
         write_key(folder.root, key.name, key.secret, PASSPHRASE)
 
@@ -69,16 +65,6 @@ async def run_command(*words):
     result = await asyncio.to_thread(CliRunner().invoke, lepton, list(map(str, words)), input="y\n")
     assert result.exit_code == 0, (words, result.output, result.exception)
     return result.output
-
-
-@asynccontextmanager
-async def serving(member):
-    server = OperatorServer(member.up.backend, member.folder.root)
-    await server.start()
-    try:
-        yield
-    finally:
-        await server.close()
 
 
 class Operator:
@@ -142,7 +128,7 @@ class Operator:
         if command and self.member.node is None:
             await run_command(*shlex.split(command[1]))
         elif command:
-            async with serving(self.member):
+            async with self.member.serving():
                 await run_command(*shlex.split(command[1]))
         elif "#if-the-journal-is-damaged-or-lost" in first:
             self.take_from_backup(path)

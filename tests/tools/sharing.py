@@ -1,16 +1,13 @@
 """Adds, grants and fetches data sets in an in-process cluster."""
 
 import asyncio
-from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 from node.api import Member
-from node.app.folder.settings import Settings, write_settings
 from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
-from node.edge.rpc import OperatorServer
 from node.edge.storage import KeyName
 from node.edge.vault import open_source
 from node.ledger.contracts.access import Ask, Grant
@@ -69,16 +66,3 @@ async def fetched(member: ClusterMember, data: str) -> dict[str, Any]:
                 if download["fetch"] == fetch and download["state"] in ("here", "stopped"):
                     return download
             await asyncio.sleep(0.01)
-
-
-@asynccontextmanager
-async def client(member, **options):
-    """The Python client of a member of an in-process cluster."""
-    write_settings(member.folder.root, Settings(org=member.org, listen=member.listen))
-    server = OperatorServer(member.up.backend, member.folder.root)
-    await server.start()
-    try:
-        async with Member(member.folder.root, **options) as connected:
-            yield connected
-    finally:
-        await server.close()

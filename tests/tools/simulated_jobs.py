@@ -9,7 +9,6 @@ from typing import Any
 
 import lepton
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 
 WAIT_S = 240
 
@@ -22,7 +21,7 @@ async def on_members(file: Path, data: Sequence[Path]) -> tuple[bytes, dict[str,
     """The job's result, and the arguments with which `lepton.simulate` has the same sites."""
     settings = {"learning": {"unconfined": True}}
     async with Cluster(len(data), network="memory", settings=settings) as cluster, AsyncExitStack() as stack:
-        clients = [await client_of(stack, member, []) for member in cluster.running]
+        clients = [await stack.enter_async_context(member.connect(say=print)) for member in cluster.running]
         job = await clients[0].jobs.propose(file)
         await cluster.until_height(job.height)
         for member, client, path in zip(cluster.running, clients, data, strict=True):

@@ -10,7 +10,7 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -20,7 +20,6 @@ import numpy as np
 from node.api import Member
 from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
-from node.edge.rpc.server import OperatorServer
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.learning.spec.forest_codec import encode_forest, forest_of
 from node.learning.spec.job import JobSpec
@@ -90,22 +89,11 @@ class TreeMembers:
     clients: dict[str, Member]
     files: dict[str, Path]
     scratch: Path
-    connections: dict[str, AsyncExitStack]
-
-    async def connect(self, org: str) -> None:
-        """Serve a running member's operator socket, and open its client."""
-        member, stack = self.cluster[org], self.connections[org]
-        server = OperatorServer(member.up.backend, member.folder.root)
-        await server.start()
-        stack.push_async_callback(server.close)
-        self.clients[org] = await stack.enter_async_context(Member(member.folder.root))
 
     async def restart(self, org: str) -> None:
-        """Kill a member and start it again, with a new client."""
-        await self.connections[org].aclose()
+        """Kill a member and start it again."""
         await self.cluster.kill(org)
         await self.cluster.restart(org)
-        await self.connect(org)
 
     async def propose(self, job: Mapping[str, Any] | Path) -> str:
         """Propose a job file, or its content, as m1. Returns the job's id."""
@@ -140,12 +128,10 @@ class TreeMembers:
 @asynccontextmanager
 async def tree_members(scratch: Path, members: int = 3, rows: int = 400, **options: Any) -> AsyncIterator[TreeMembers]:
     """Start the members m1, m2, ... `options` are those of `Cluster`."""
-    async with Cluster(members, network="memory", **options) as cluster, AsyncExitStack() as stack:
-        network = TreeMembers(cluster, {}, {}, scratch, {})
+    async with Cluster(members, network="memory", **options) as cluster:
+        network = TreeMembers(cluster, {}, {}, scratch)
         for seed, member in enumerate(cluster.running):
-            member.folder.settings.write_text(f'org = "{member.org}"\nlisten = "{member.listen}"\n')
-            network.connections[member.org] = await stack.enter_async_context(AsyncExitStack())
-            await network.connect(member.org)
+            network.clients[member.org] = member.client
             network.files[member.org] = member.folder.root / "rows.csv"
             network.files[member.org].write_text(HEADER + tree_rows(seed, rows))
         yield network

@@ -9,7 +9,6 @@ from node.api import DaemonRefused
 from node.app.authoring.drafts.script import draft_script
 from node.learning.script.environment import ScriptError
 from node.testing.cluster import Cluster
-from tests.members.test_folder_programs import client_of
 
 pytestmark = pytest.mark.tier("release")
 
@@ -44,7 +43,7 @@ async def test_drafting_and_approval_reject_an_unsupported_version(tmp_path):
     data.write_text("2.6.0")
     await asyncio.to_thread(draft_script, script, file, data)
     async with Cluster(members=1, network="memory") as cluster, AsyncExitStack() as stack:
-        client = await client_of(stack, cluster["m1"], [])
+        client = await stack.enter_async_context(cluster["m1"].connect(say=print))
         job = await client.jobs.propose(file)
         await client.programs.allow(job.id)
         (own := cluster["m1"].folder.root / "version.txt").write_text("1.9.5")

@@ -18,7 +18,6 @@ import pytest
 from node.api import Member
 from node.cli.basics import console
 from node.cli.main import main
-from node.edge.rpc import OperatorServer
 from node.testing.cluster import Cluster
 
 HERE = Path(__file__).parent
@@ -122,12 +121,8 @@ async def transcript(members: int, request: pytest.FixtureRequest) -> AsyncItera
     cluster = Cluster(members, network="memory", settings={"learning": {"unconfined": True}})
     async with cluster, AsyncExitStack() as stack:
         for number, member in enumerate(cluster.running):
-            settings = f'org = "{member.org}"\nlisten = "{member.listen}"\n[learning]\nunconfined = true\n'
-            member.folder.settings.write_text(settings)
             (member.folder.root / "own.csv").write_text(rows_of(number))
-            server = OperatorServer(member.up.backend, member.folder.root)
-            await server.start()
-            stack.push_async_callback(server.close)
+            await stack.enter_async_context(member.serving())
         yield Transcript(cluster, monkeypatch)
 
 

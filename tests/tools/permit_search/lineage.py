@@ -29,7 +29,7 @@ from tests.tools.permit_search.lineage_oracle import LineageOracle, marker
 from tests.tools.permit_search.sharing import PROGRAM, propose_task
 from tests.tools.permit_search.theme import Theme
 from tests.tools.permit_search.world import DATA, HOUR_MS, OWNER, PEERS
-from tests.tools.sharing import PURPOSE, add_rows, client, held_vault, use_held_keys
+from tests.tools.sharing import PURPOSE, add_rows, held_vault, use_held_keys
 
 PARTNER, HOLDER = PEERS
 OWNERS = (PARTNER, OWNER)
@@ -258,7 +258,7 @@ class Lineage(Theme):
     async def _command(self, verb, *details):
         """The owner's client, which reaches the daemon through its socket if that runs."""
         owner = self.world.owner
-        connection = self.world.client() if owner.node is None else client(owner, say=self.world.log)
+        connection = self.world.client() if owner.node is None else owner.connect(say=self.world.log)
         async with connection as member:
             use_held_keys(member, owner)
             with self._attempt(verb, *details):

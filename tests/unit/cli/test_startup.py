@@ -11,7 +11,6 @@ from typer.testing import CliRunner
 
 from node.cli.lazy_commands import _PANELS
 from node.cli.main import lepton
-from node.edge.rpc import OperatorServer
 from node.testing.cluster import Cluster
 
 pytestmark = pytest.mark.tier("ci")
@@ -54,13 +53,8 @@ def test_help_imports_no_command_and_no_client():
 async def test_status_and_lists_import_neither_the_ledger_nor_the_python_client(words, title):
     async with Cluster(["ada"], network="memory") as cluster:
         member = cluster["ada"]
-        member.folder.settings.write_text(f'org = "ada"\nlisten = "{member.listen}"\n')
-        server = OperatorServer(member.up.backend, member.folder.root)
-        await server.start()
-        try:
+        async with member.serving():
             output, modules = await asyncio.to_thread(run, "--dir", member.folder.root, *words)
-        finally:
-            await server.close()
 
     assert output.startswith(title)
     assert "node.edge.rpc.client" in modules
