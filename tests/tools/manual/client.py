@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from importlib import import_module
 
-import lepton
+import lepton.testing
 import node.api
 from node.api import Member, model_cards, practice, shapes
 from node.api.statistics import result_pages
@@ -41,6 +41,9 @@ def page() -> Iterator[str]:
     for name, cls in groups().items():
         yield from _class(cls, f"member.{name}", "##", has_constructor=False)
     yield from _class(practice.Practice, "practice.Practice", "##")
+    yield from _class(lepton.testing.Network, "lepton.testing.Network", "##")
+    yield from _class(lepton.testing.RunningNetwork, "lepton.testing.RunningNetwork", "##", has_constructor=False)
+    yield from _class(lepton.testing.ContractBench, "lepton.testing.ContractBench", "##")
     yield from _class(node.api.OperatorClient, "OperatorClient", "##")
     yield "## Functions"
     for function, name in (
