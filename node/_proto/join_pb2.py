@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\njoin.proto\x12\x06lepton\"\x1d\n\x0cNetworkAsked\x12\r\n\x05\x63hain\x18\x01 \x01(\x0c\".\n\x0cIntroduction\x12\x0f\n\x07genesis\x18\x01 \x01(\x0c\x12\r\n\x05\x63\x61rds\x18\x02 \x03(\x0c\"\x19\n\tCardShown\x12\x0c\n\x04\x63\x61rd\x18\x01 \x01(\x0c\"\x1a\n\x08Received\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\t2l\n\x04Join\x12\x37\n\tIntroduce\x12\x14.lepton.NetworkAsked\x1a\x14.lepton.Introduction\x12+\n\x04Show\x12\x11.lepton.CardShown\x1a\x10.lepton.Receivedb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\njoin.proto\x12\x06lepton\"\x1d\n\x0cNetworkAsked\x12\r\n\x05\x63hain\x18\x01 \x01(\x0c\".\n\x0cIntroduction\x12\x0f\n\x07genesis\x18\x01 \x01(\x0c\x12\r\n\x05\x63\x61rds\x18\x02 \x03(\x0c\"\x19\n\tCardShown\x12\x0c\n\x04\x63\x61rd\x18\x01 \x01(\x0c\"\x1a\n\x08Received\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\t\"/\n\x0bReportAsked\x12\r\n\x05\x63hain\x18\x01 \x01(\x0c\x12\x11\n\tapplicant\x18\x02 \x01(\x0c\"\x1a\n\x08Reported\x12\x0e\n\x06report\x18\x01 \x01(\x0c\x32\x9d\x01\n\x04Join\x12\x37\n\tIntroduce\x12\x14.lepton.NetworkAsked\x1a\x14.lepton.Introduction\x12+\n\x04Show\x12\x11.lepton.CardShown\x1a\x10.lepton.Received\x12/\n\x06Report\x12\x13.lepton.ReportAsked\x1a\x10.lepton.Reportedb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,6 +39,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CARDSHOWN']._serialized_end=126
   _globals['_RECEIVED']._serialized_start=128
   _globals['_RECEIVED']._serialized_end=154
-  _globals['_JOIN']._serialized_start=156
-  _globals['_JOIN']._serialized_end=264
+  _globals['_REPORTASKED']._serialized_start=156
+  _globals['_REPORTASKED']._serialized_end=203
+  _globals['_REPORTED']._serialized_start=205
+  _globals['_REPORTED']._serialized_end=231
+  _globals['_JOIN']._serialized_start=234
+  _globals['_JOIN']._serialized_end=391
 # @@protoc_insertion_point(module_scope)

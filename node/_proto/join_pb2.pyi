@@ -31,3 +31,17 @@ class Received(_message.Message):
     ANSWER_FIELD_NUMBER: _ClassVar[int]
     answer: str
     def __init__(self, answer: _Optional[str] = ...) -> None: ...
+
+class ReportAsked(_message.Message):
+    __slots__ = ("chain", "applicant")
+    CHAIN_FIELD_NUMBER: _ClassVar[int]
+    APPLICANT_FIELD_NUMBER: _ClassVar[int]
+    chain: bytes
+    applicant: bytes
+    def __init__(self, chain: _Optional[bytes] = ..., applicant: _Optional[bytes] = ...) -> None: ...
+
+class Reported(_message.Message):
+    __slots__ = ("report",)
+    REPORT_FIELD_NUMBER: _ClassVar[int]
+    report: bytes
+    def __init__(self, report: _Optional[bytes] = ...) -> None: ...

@@ -46,6 +46,11 @@ class JoinStub:
                 request_serializer=join__pb2.CardShown.SerializeToString,
                 response_deserializer=join__pb2.Received.FromString,
                 _registered_method=True)
+        self.Report = channel.unary_unary(
+                '/lepton.Join/Report',
+                request_serializer=join__pb2.ReportAsked.SerializeToString,
+                response_deserializer=join__pb2.Reported.FromString,
+                _registered_method=True)
 
 
 class JoinServicer:
@@ -67,6 +72,13 @@ class JoinServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Report(self, request, context):
+        """Tells an applicant the current members, a recent block, and the votes for its admission. Since 0.8.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_JoinServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -79,6 +91,11 @@ def add_JoinServicer_to_server(servicer, server):
                     servicer.Show,
                     request_deserializer=join__pb2.CardShown.FromString,
                     response_serializer=join__pb2.Received.SerializeToString,
+            ),
+            'Report': grpc.unary_unary_rpc_method_handler(
+                    servicer.Report,
+                    request_deserializer=join__pb2.ReportAsked.FromString,
+                    response_serializer=join__pb2.Reported.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -137,6 +154,33 @@ class Join:
             '/lepton.Join/Show',
             join__pb2.CardShown.SerializeToString,
             join__pb2.Received.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Report(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Join/Report',
+            join__pb2.ReportAsked.SerializeToString,
+            join__pb2.Reported.FromString,
             options,
             channel_credentials,
             insecure,

@@ -12,9 +12,18 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.app.daemon.applicants import Applicant, Applicants
 from node.app.folder.creation import install_network, keep_cards, open_join_port
+from node.app.folder.introduction import (
+    Introduction,
+    Inviter,
+    StoredIntroduction,
+    introduction_file,
+    parse_report,
+    write_introduction,
+)
 from node.app.folder.settings import Folder
 from node.app.formats.invites import DAYS_MAX, Invite, InviteError, code_of, invite_to, parse_invite
 from node.app.text.timestamps import DAY_MS
+from node.base.addresses import is_loopback
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import LinkError
 from node.base.types import Card, GenesisBody, PublicKey, chain_id, is_org_id
@@ -54,6 +63,8 @@ class Joined:
     """This organisation's verification code, which the members see next to its name."""
     answer: str
     """The inviting member's reply."""
+    is_member: bool = False
+    """Whether the inviter already lists this organisation with its keys, so that no vote is needed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,9 +86,12 @@ async def invite(session: Session, days: int) -> Invited:
         raise InvalidArgument(f"an invite is valid for 1 to {DAYS_MAX} days, not {days}")
     folder = Folder(session.folder)
     genesis = read_genesis(folder.genesis).body
+    card = read_card(folder.card).body
+    if not card.addresses:
+        raise InviteError("this member only dials out, so no applicant could reach it: ask another member to invite")
     listen = open_join_port(session.folder)
     until_ms = time.time_ns() // 1_000_000 + days * DAY_MS
-    created = invite_to(read_card(folder.card).body, int(listen.rpartition(":")[2]), genesis.digest, until_ms)
+    created = invite_to(card, int(listen.rpartition(":")[2]), genesis.digest, until_ms)
     return Invited(str(created), created.addresses, code_of(genesis.digest), await _is_port_open(session, listen))
 
 
@@ -102,14 +116,21 @@ async def _is_port_open(session: Session, listen: str) -> bool:
 async def join(
     session: Session, line: str, proxy: str | None, no_proxy: Sequence[str], credentials_file: Path | None
 ) -> Joined:
-    """Install the invite's genesis in this member's folder and apply for admission. Safe to retry if interrupted."""
+    """Install the invite's genesis in this member's folder and apply for admission. Safe to retry if interrupted.
+
+    The inviter's introduction is stored too, so that the daemon can download the ledger from any current member.
+    """
     # Imported lazily: loads the gRPC stubs.
     from node.app.folder.proxy import network_settings, read_proxy, save_network
-    from node.edge.transport import Router, certificate_at, introduction, show_card
+    from node.edge.transport import Router, certificate_at, introduction, report_at, show_card
 
     parsed = parse_invite(line, time.time_ns() // 1_000_000)
-    card = read_card(Folder(session.folder).card)
     network = network_settings(session.folder, proxy, no_proxy, credentials_file)
+    card = read_card(Folder(session.folder).card)
+    has_only_loopback = bool(card.body.addresses) and all(map(is_loopback, card.body.addresses))
+    is_newcomer = not Folder(session.folder).ledger.exists()
+    if has_only_loopback and is_newcomer and network.proxy is None and not is_on_this_machine(parsed):
+        raise loopback_error(parsed)
     router = Router(read_proxy(session.folder, network))
     last_error = None
     for address in parsed.addresses:
@@ -122,12 +143,43 @@ async def join(
     else:
         assert last_error is not None, "an invite has an address"
         raise last_error
+    raw_report = await report_at(router, address, certificate, parsed.chain, card.body.organisation_key)
+    current = None if raw_report is None else parse_report(raw_report, parsed.chain).introduction
     body = _install_genesis(session.folder, genesis_file, parsed)
     save_network(session.folder, network)
     keep_cards(session.folder, _newer_cards(cards, body))
-    answer = await show_card(router, address, certificate, encode(card))
+    if current is None:
+        # An inviter with 0.7.0 or earlier names only the founders. An earlier inviter may have lied.
+        introduction_file(session.folder).unlink(missing_ok=True)
+    else:
+        write_introduction(session.folder, StoredIntroduction(current, Inviter(address, certificate)))
+    listed = _listed_card(current, card)
+    answer = "this organisation is already a member"
+    if listed is None or listed.body.sequence < card.body.sequence:
+        answer = await show_card(router, address, certificate, encode(card))
     own_code = code_of(card.body.organisation_key)
-    return Joined(body.name, parsed.chain.hex(), code_of(parsed.chain), own_code, answer)
+    return Joined(body.name, parsed.chain.hex(), code_of(parsed.chain), own_code, answer, is_member=listed is not None)
+
+
+def is_on_this_machine(parsed: Invite) -> bool:
+    """Whether the inviter has a loopback address, as in a rehearsal."""
+    return any(map(is_loopback, parsed.addresses))
+
+
+def loopback_error(parsed: Invite) -> InviteError:
+    """The error for a newcomer that would publish an address at which no other machine reaches it."""
+    return InviteError(
+        f"the network is on other machines ({parsed.addresses[0]}), which cannot reach a loopback address. Run lepton "
+        "network join with --address HOST:PORT, or with --outbound-only if this machine accepts no connections"
+    )
+
+
+def _listed_card(current: Introduction | None, own: Card) -> Card | None:
+    """The card with which the inviter lists this organisation as a member."""
+    for card in () if current is None else current.cards:
+        if (card.body.org, card.body.organisation_key) == (own.body.org, own.body.organisation_key):
+            return card
+    return None
 
 
 async def discover(seconds: float = DISCOVERY_S, interfaces: tuple[str, ...] = ()) -> list[Nearby]:

@@ -20,3 +20,12 @@ def is_address(address: str) -> bool:
         return host.endswith("]") and ipaddress.IPv6Address(host[1:-1]).scope_id is None
     except ValueError:
         return False
+
+
+def is_loopback(address: str) -> bool:
+    """Whether `host:port` can only mean the machine that uses it. No name is resolved."""
+    host = address.rpartition(":")[0].strip("[]")
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host.lower().removesuffix(".").rpartition(".")[2] == "localhost"

@@ -299,6 +299,10 @@ class Members(Protocol):
         """
         ...
 
+    def caller_certificates(self, org: OrgId) -> tuple[bytes, ...]:
+        """Those of `certificates` with which it may also call this member. The others are only for dialling it."""
+        ...
+
     def addresses(self, org: OrgId) -> tuple[str, ...]:
         """The addresses at which it can be reached, each `host:port`."""
         ...

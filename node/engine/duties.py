@@ -46,10 +46,12 @@ class Duties(Capability):
         head: Callable[[], tuple[Height, Digest]],
         is_behind: Callable[[], bool],
         connected: Callable[[], Collection[OrgId]],
+        is_online: Callable[[OrgId], bool],
     ) -> None:
         """`silence()` is the vote log's record of a lost log and a recovery.
 
-        `head()` is the last block's height with the state root after it.
+        `head()` is the last block's height with the state root after it. `is_online(org)` says whether any member
+        reports a link to that organisation.
         """
         self._org = org
         self._membership = view(state, membership.NAME)
@@ -59,6 +61,7 @@ class Duties(Capability):
         self._head = head
         self._is_behind = is_behind
         self._connected = connected
+        self._is_online = is_online
         self._waiting = deque[tuple[str, str, bytes]](maxlen=WAITING_MAX)
         self._changed = asyncio.Event()
 
@@ -96,9 +99,15 @@ class Duties(Capability):
             await self._submit(membership.NAME, "ready", encode(Ready(*self._head())), about=admitted)
 
     def _reaches_quorum(self) -> bool:
-        """Votes are not relayed, so a new member with too few links could stop the ledger, and with it its removal."""
-        others = membership.coming_members(self._membership, quorums(self._state).next).keys.keys()
-        return len(others & self._connected()) >= links_needed(len(others))
+        """Votes are not relayed, so a new member with too few links could stop the ledger, and with it its removal.
+
+        Other candidates may join at the same moment, so those that are online and out of reach count as members.
+        """
+        connected = set(self._connected())
+        others = set(membership.coming_members(self._membership, quorums(self._state).next).keys)
+        unlinked = set(membership.candidates(self._membership)) - connected - {self._org}
+        joining = set(filter(self._is_online, unlinked))
+        return len(others & connected) >= links_needed(len(others | joining))
 
 
 def links_needed(members: int) -> int:

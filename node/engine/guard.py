@@ -97,6 +97,7 @@ _LIMITS = (*(LIMITS[kind] for kind in _KINDS), OTHER)
 _BYTES_EACH = tuple(limit.bytes_each for limit in _LIMITS)
 _UNKNOWN = len(_KINDS)
 TRANSACTIONS = _KINDS.index(Transactions)
+TIP = _KINDS.index(Tip)
 BLOCKS = _KINDS.index(BlocksResponse)
 BODIES = _KINDS.index(BodiesResponse)
 

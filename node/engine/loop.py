@@ -142,6 +142,7 @@ class Engine:
         self._own: dict[Digest, str] = {}
         """The calls of this member's pending transactions, for the log."""
         self._new_base: tuple[NewBase, asyncio.Future[bool]] | None = None
+        self._holders: set[str] = set()
 
     def peer_sent(self, peer: OrgId, message: bytes) -> None:
         """The transport's `OnMessage`."""
@@ -213,9 +214,13 @@ class Engine:
             if not waiters:
                 self._finality.pop(id_, None)
 
-    def hold_blocks(self, active: bool) -> None:
-        """Stop fetching blocks, or resume."""
-        self._put(PauseBlockSync(active))
+    def hold_blocks(self, active: bool, holder: str = "snapshot") -> None:
+        """Stop fetching blocks, or resume once no other holder has stopped it."""
+        if active:
+            self._holders.add(holder)
+        else:
+            self._holders.discard(holder)
+        self._put(PauseBlockSync(bool(self._holders)))
 
     def pruned(self) -> None:
         """Old blocks were deleted from the store."""

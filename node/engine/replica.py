@@ -18,6 +18,7 @@ takes this route, through the base classes in `replica_messages`, `replica_effec
    and starts the next height.
 
 A member that missed a block fetches it with its certificate, verifies that, executes the block, and joins at step 6.
+Below a checkpoint, the block must also be the checkpoint's ancestor (`ledger/ancestry.py`).
 
 Invariants:
 

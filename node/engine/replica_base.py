@@ -18,6 +18,7 @@ from node.base.types import (
     CEL_VERSION,
     Digest,
     Genesis,
+    Header,
     Height,
     Instant,
     MemberSet,
@@ -65,17 +66,20 @@ class ReplicaBase(ABC):
         has_twin: bool = False,
         cel_version: str = CEL_VERSION,
         read: Callable[[Any, bytes], Any] = decode,
+        is_excluded: Callable[[Header], bool] = lambda header: False,
     ) -> None:
         """`vote_log` and `silence` come from the vote log; `silence` is None if it was lost.
 
         `nonce` must be new at each start. `cel_version` is the installed version. If the chain requires another, this
         member neither signs nor applies blocks. `read` decodes messages; simulated members may share a cache there.
         `confirmed_ms` is the time of the last `DateConfirmed`, and `has_twin` is that property at the last stop.
+        `is_excluded` says whether a checkpoint rules a fetched block out.
         """
         self._org = org
         self._state = StateCache(state)
         self._chain = chain
         self._read = read
+        self._is_excluded = is_excluded
         self._vote_log: tuple[consensus.ConsensusMessage, ...] = tuple(decode(MESSAGE, entry) for entry in vote_log)
         if silence is not None and self._vote_log:
             # After a repair or a restored backup the chain can be older than the log: do not sign below its height.
@@ -171,6 +175,12 @@ class ReplicaBase(ABC):
     def tips(self) -> Mapping[OrgId, Tip]:
         """The latest tip announced by each linked peer."""
         return self._gossip.tips
+
+    def linked_with(self, org: OrgId) -> tuple[OrgId, ...]:
+        """The linked members that report a link to this other member or candidate."""
+        voters = self._head.members.keys
+        reports = ((peer, tip) for peer, tip in sorted(self.tips.items()) if peer in voters and peer != org)
+        return tuple(peer for peer, tip in reports if org not in tip.unlinked)
 
     def is_behind(self, blocks: int) -> bool:
         """Whether the network is ahead by more than this number of blocks.

@@ -57,6 +57,10 @@ class ReplicaBlocks(ReplicaBase):
             # The consensus has decided this height already. A halted member keeps the block until the halt ends.
             return
         certified = apply.certified
+        if self._is_excluded(certified.block.header):
+            reason = f"its block {certified.block.header.height} is not an ancestor of the checkpoint"
+            self._tell_gossip(gossip.BlockRefused(apply.peer, reason))
+            return
         try:
             executed = self._head.check_certified(certified)
         except Diverged:

@@ -178,8 +178,8 @@ class SigningPermit:
         if not others:
             # There is nobody to ask whether the ledger is current.
             return (
-                f"; at height {head} the ledger lists no other member. If others joined later, stop the daemon and "
-                "import a newer ledger (lepton chain import); use lepton recover only if nobody did"
+                f"; at height {head} the ledger lists no other member. If others joined later, ask one for an invite, "
+                "and run lepton network join INVITE; use lepton recover only if nobody did"
             )
         if all(org in tips for org in others):
             return "; the network has no quorum without this member. To resume voting, run: lepton recover"

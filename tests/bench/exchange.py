@@ -94,6 +94,8 @@ class Acquaintances:
         """See `Members`."""
         return (self.accepted[org],) if org in self.accepted else ()
 
+    caller_certificates = certificates
+
     def addresses(self, org: OrgId) -> tuple[str, ...]:
         """See `Members`."""
         return self.where.get(org, ())

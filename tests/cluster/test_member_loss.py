@@ -144,9 +144,12 @@ def replace_north(net, number):
     script = block("Replace a member that lost its keys").replace("--after-card 3", f"--after-card {number}")
     for line in filter(None, (line.partition("#")[0] for line in script.splitlines())):
         _, _, org, *words = shlex.split(line)
-        if words == ["run"]:
+        if words == ["network", "invite"]:
+            invite = net.json(org, *words)["line"]
+        elif words == ["network", "join", "INVITE", "--run"]:
+            net.run(org, "network", "join", invite)
             net.site.launch(org)
-        elif words[:2] != ["network", "install"] or not (net.site.folder(org) / "genesis.json").exists():
+        else:
             net.run(org, *words)
     asyncio.run(net.site.linked("north"))
     net.until_level()
@@ -175,7 +178,6 @@ def test_with_a_fourth_member_without_data_a_member_that_lost_its_keys_keeps_its
         # With a backup that is older than the keys.
         net.lose_north()
         net.restore_north("--without-ledger")
-        (tmp_path / "witness.chain").unlink()
         # The card can also arrive as an application.
         code = net.json("north", "keys", "reset", "--after-card", 3)["code"]
         net.run("north", "network", "join", net.json("east", "network", "invite")["line"])

@@ -39,6 +39,7 @@ OTHERS = {
     "LinkageMessageRequest": set(),
     "LeaseLoadRequest": set(),
     # Every member has the ledger.
+    "HeadersRequest": set(ROLES),
     "SnapshotsRequest": set(ROLES),
     "SnapshotHeadRequest": set(ROLES),
     "SnapshotChunkRequest": set(ROLES),

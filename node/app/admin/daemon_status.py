@@ -26,6 +26,8 @@ class PeerInfo:
     dropped: int = 0
     cuts: int = 0
     last_reason: str = ""
+    linked_with: tuple[str, ...] = ()
+    """The connected members that report a link to it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +85,10 @@ class DaemonInfo:
     diverged_at: int | None = None
     findings: tuple[HealthFinding, ...] = ()
     key_files: tuple[str, ...] = ()
+    admission: str | None = None
+    """What this organisation waits for, until the members admit it."""
+    download: str | None = None
+    """How far the download has come, until the ledger has reached the checkpoint and this member's admission."""
 
 
 def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
@@ -114,6 +120,8 @@ def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
         findings=tuple(status.get("findings", ())),
         key_files=tuple(status.get("key_files", ())),
         unconfirmed=len(status.get("unconfirmed", ())),
+        admission=status.get("admission"),
+        download=status.get("download"),
     )
 
 
@@ -142,4 +150,5 @@ def _peer(peer: dict[str, Any]) -> PeerInfo:
         dropped=sum(conduct.get("dropped", {}).values()),
         cuts=conduct.get("cuts", 0),
         last_reason=conduct.get("last_reason", ""),
+        linked_with=tuple(peer.get("linked_with", ())),
     )

@@ -5,20 +5,24 @@ import ipaddress
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import lru_cache
 from typing import Never
 
 import structlog
 
 from node.app.daemon.assembly import MemberNode
+from node.app.folder.introduction import Introduction, Report, Votes, introduction_of
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings
 from node.app.formats.invites import invite_to
 from node.app.text.timestamps import DAY_MS
 from node.base.codec import encode
-from node.base.types import GenesisBody
+from node.base.ports import StateReader
+from node.base.types import GenesisBody, Height
 from node.edge.storage import read_card
 from node.edge.transport import JoinRefused, JoinServer
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
+from node.ledger.system import head, quorums
 
 POLL_INTERVAL_S = 1.0
 """How often to poll the settings and the ledger."""
@@ -35,13 +39,32 @@ async def join_port(node: MemberNode, folder: Folder, settings: Settings, genesi
     """Run the join server and the announcer, if configured. Raises `OSError` if the port cannot be opened."""
     entries = view(node.store.state, membership.NAME)
 
-    def introduce(chain: bytes) -> tuple[bytes, list[bytes]]:
+    def require_chain(chain: bytes) -> None:
         if chain != genesis.digest:
             raise JoinRefused("this member belongs to another network than your invite names: ask for a new invite")
+
+    def introduce(chain: bytes) -> tuple[bytes, list[bytes]]:
+        require_chain(chain)
         cards = (membership.card_of(entries, founder.body.org) for founder in genesis.cards)
         return folder.genesis.read_bytes(), [encode(card) for card in cards if card is not None]
 
-    server = JoinServer(node.reception.receive, introduce, node.renewal.tls_keys)
+    @lru_cache(maxsize=1)
+    def read_network(height: Height) -> tuple[Introduction, dict[bytes, int]] | None:
+        """Cached for each block, because anyone can ask."""
+        if not node.admission.is_complete:
+            return None
+        state = node.store.state
+        return introduction_of(genesis.digest, state, node.store.chain), _votes_by_applicant(state)
+
+    def report(chain: bytes, applicant: bytes) -> bytes:
+        require_chain(chain)
+        network = read_network(node.engine.replica.height)
+        if network is None:
+            raise JoinRefused("it is not a member now, or is still catching up: ask another member for an invite")
+        introduction, votes = network
+        return encode(Report(introduction, Votes(votes.get(applicant, 0), node.engine.replica.members.quorum)))
+
+    server = JoinServer(node.reception.receive, introduce, report, node.renewal.tls_keys)
     node.renewal.add_server(server)
     if settings.join_listen is not None:
         await server.start(settings.join_listen)
@@ -55,6 +78,18 @@ async def join_port(node: MemberNode, folder: Folder, settings: Settings, genesi
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         await server.close()
+
+
+def _votes_by_applicant(state: StateReader) -> dict[bytes, int]:
+    """For each organisation key on the card of an open motion, the most votes that such a motion has."""
+    voters, now_ms = quorums(state).next.keys, head(state).time_ms
+    votes: dict[bytes, int] = {}
+    for _, pending in membership.open_motions(view(state, membership.NAME)):
+        if isinstance(pending.motion, membership.Admit | membership.Replace) and pending.until_ms >= now_ms:
+            key = pending.motion.card.body.organisation_key
+            counted = sum(org in voters for org in pending.supporters)
+            votes[key] = max(counted, votes.get(key, 0))
+    return votes
 
 
 async def _open_when_configured(server: JoinServer, folder: Folder) -> None:

@@ -26,6 +26,9 @@ from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.daemon.auditor import Auditor
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
+from node.app.daemon.joining.admission import Admission
+from node.app.daemon.joining.download import Download
+from node.app.daemon.joining.roster import RosterReport
 from node.app.daemon.key_reload import Renewal
 from node.app.daemon.lent_traffic import LentTraffic
 from node.app.daemon.members import LedgerMembers
@@ -33,6 +36,7 @@ from node.app.daemon.transactions import Transactions
 from node.app.daemon.wiring import MakeTransport, RunningTransport, Wiring
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
+from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of
 from node.app.folder.voting import read_confirmed_ms, record_twin
@@ -51,6 +55,7 @@ from node.edge.storage import (
     make_private_folder,
 )
 from node.edge.telemetry import SystemEntropy
+from node.edge.transport import Router
 from node.edge.vault import Vault
 from node.engine.capability import Capability
 from node.engine.duties import Duties
@@ -59,7 +64,7 @@ from node.engine.loop import Engine
 from node.engine.replica import Replica
 from node.engine.submitter import Submitter
 from node.engine.supervisor import Supervisor
-from node.engine.sync import SnapshotSync, Terms
+from node.engine.sync import CheckpointSync, SnapshotSync, Terms
 from node.engine.training.sums_log import delete_sums_logs
 from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import touches
@@ -86,6 +91,7 @@ class LedgerNode(ABC):
     duties: Duties
     renewal: Renewal
     sync: SnapshotSync
+    admission: Admission
     capabilities: list[Capability]
     """The components that run alongside consensus."""
 
@@ -108,6 +114,8 @@ class LedgerNode(ABC):
         self._settings = settings
         self._clock = clock
         self._unfit: str | None = None
+        self._links: dict[OrgId, tuple[object, ...]] | None = None
+        """None until the transport has started."""
         self._log = log.bind(org=self.org)
         self._stack = AsyncExitStack()
         self.supervisor = Supervisor(lambda part, error: self._log.error("unexpected error", part=part, exc_info=error))
@@ -148,6 +156,7 @@ class LedgerNode(ABC):
         await self.renewal.keep_card()
         self.renewal.warn()
         self._log_if_not_voting()
+        self._links = self._allowed_links()
         await self.transport.start()
         self._stack.push_async_callback(self.transport.close)
 
@@ -186,11 +195,12 @@ class LedgerNode(ABC):
             confirmed_ms=read_confirmed_ms(self._folder),
             has_twin=self._folder.twin.exists(),
             cel_version=installed_cel_version(),
+            is_excluded=lambda header: self._checkpoint_sync.excludes(header),
         )
         self._members = members
-        self._links = self._allowed_links()
         self._assemble_network(clock, members)
         self._assemble_consensus(clock, replica, vote_log)
+        self._assemble_joining(members)
         self._assemble_sync(clock)
         self._assemble_capabilities(clock, entropy, members)
 
@@ -203,12 +213,13 @@ class LedgerNode(ABC):
         """Handle a peer's report of its training progress."""
 
     def _assemble_network(self, clock: Clock, members: LedgerMembers) -> None:
+        self._router = Router(read_proxy(self._folder.root, self._settings.network))
         self.transport = self._make_transport(
             Wiring(
                 members,
-                on_message=lambda peer, message: self.engine.peer_sent(peer, message),
+                on_message=lambda peer, message: self._download.receive(self.engine.peer_sent, peer, message),
                 on_link=self._link_changed,
-                bulk_server=lambda peer, request: self.exchange.serve(peer, request),
+                bulk_server=lambda peer, request: self._download.serve(self.exchange.serve, peer, request),
                 on_violation=lambda peer, reason: self.engine.peer_broke(peer, reason),
             )
         )
@@ -268,7 +279,20 @@ class LedgerNode(ABC):
             head=lambda: (replica.height, replica.state_root),
             is_behind=lambda: not replica.tips or self._is_behind(),
             connected=self.transport.connected,
+            is_online=lambda org: bool(replica.linked_with(org)),
         )
+
+    def _assemble_joining(self, members: LedgerMembers) -> None:
+        connected = self.transport.connected
+        self._checkpoint_sync = CheckpointSync(self.engine, self.store.chain, self.fetcher, connected)
+        self._download = Download(self.org, members, self._checkpoint_sync, self._recheck)
+        self.admission = Admission(
+            self.org, self._folder, self._keys, self._genesis.body, self.store, self._download, self._router, connected
+        )
+        # Only now is it known whether the ledger's cards are recent enough to be pinned.
+        self._recheck()
+        roster = RosterReport(self.org, self.chain, self.store.state, self.admission, self._is_behind)
+        self._joining: tuple[Capability, ...] = (self._checkpoint_sync, self.admission, roster)
 
     def _assemble_sync(self, clock: Clock) -> None:
         snapshot_store, settings = SnapshotFiles(self._folder.snapshots), self._settings.snapshots
@@ -279,6 +303,7 @@ class LedgerNode(ABC):
         self.sync = SnapshotSync(
             genesis=self._genesis,
             verify=verify,
+            verify_history=self._checkpoint_sync.verify_snapshot,
             engine=self.engine,
             fetcher=self.fetcher,
             snapshot_store=snapshot_store,
@@ -292,6 +317,7 @@ class LedgerNode(ABC):
 
     def _link_changed(self, peer: OrgId, up: bool) -> None:
         self.engine.link_changed(peer, up)
+        self._checkpoint_sync.wake()
 
     def _log_fault(self, peer: OrgId, reason: str, left_out: int) -> None:
         self._log.warning("peer fault", peer=peer, reason=reason, left_out=left_out)
@@ -314,6 +340,7 @@ class LedgerNode(ABC):
         if self.engine.replica.has_twin:
             record_twin(self._folder, height)
         self.backend.committed(height)
+        self._download.advance(height)
         if touches(writes, membership.NAME):
             self._recheck()
         self._log_if_not_voting()
@@ -323,14 +350,18 @@ class LedgerNode(ABC):
         self.exchange.changed()
 
     def _recheck(self) -> None:
-        self._pinned.refresh()
-        if (links := self._allowed_links()) != self._links:
+        self._pinned.refresh(is_recent=self._download.checkpoint is None)
+        if self._links is not None and (links := self._allowed_links()) != self._links:
             self._links = links
             self.transport.recheck()
 
-    def _allowed_links(self) -> dict[OrgId, tuple[object, object]]:
+    def _allowed_links(self) -> dict[OrgId, tuple[object, ...]]:
         """Compared in place of the ledger's epoch, which a forged state could leave unchanged."""
-        return {org: (self._members.certificates(org), self._members.addresses(org)) for org in self._members.orgs()}
+        members = self._members
+        return {
+            org: (members.certificates(org), members.caller_certificates(org), members.addresses(org))
+            for org in members.orgs()
+        }
 
     def _may_submit(self) -> bool:
         """Whether the ledger accepts this member's transactions for jobs now."""

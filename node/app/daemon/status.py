@@ -112,6 +112,7 @@ class StatusReader:
                 "height": tip.height if (tip := tips.get(org)) is not None else None,
                 **_link(links.get(org)),
                 "conduct": self._conduct(org),
+                "linked_with": list(self._engine.replica.linked_with(org)),
             }
             for org in self._members()
             if org != self._org

@@ -1,5 +1,6 @@
 """Creates members' folders and the genesis file of a network."""
 
+import socket
 import tempfile
 import time
 from collections.abc import Callable, Sequence
@@ -7,7 +8,9 @@ from pathlib import Path
 
 from node.app.folder.certificate_term import TLS_DAYS, record_term
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, refuse_drill, write_settings
+from node.app.folder.settings_file import set_setting
 from node.app.text.timestamps import DAY_MS
+from node.base.addresses import is_loopback
 from node.base.types import Card, Digest, Genesis, OrgId, Parameters, chain_id, is_org_id, predecessor_of
 from node.edge.storage import (
     PRIVATE_MODE,
@@ -31,6 +34,8 @@ from node.ledger.genesis import verify_genesis
 
 PEERS_MAX = 1_024
 """The maximum number of peer cards read from a member's folder."""
+LOOPBACK = "127.0.0.1:0"
+"""The default listener: a free port that only this machine reaches."""
 
 
 def create_member(
@@ -43,11 +48,13 @@ def create_member(
     prompt: Callable[[], str] | None,
     tls_days: int = TLS_DAYS,
     join_listen: str | None = None,
+    outbound_only: bool = False,
 ) -> Card:
     """Create a member's folder with settings, keys and card. Raises `SettingsError`, `FileError`, `OSError`.
 
     If the port in `listen` is 0, the system chooses one, which is then written to the settings. Without `addresses`,
-    the card names `listen`. An empty vote log is created, which records that these keys have signed nothing yet.
+    the card names `listen`, or nothing if `outbound_only`. An empty vote log is created, which records that these keys
+    have signed nothing yet.
     """
     if not is_org_id(org):
         raise SettingsError(
@@ -57,16 +64,17 @@ def create_member(
     folder = Folder(root)
     if folder.settings.exists():
         raise SettingsError(f"{root} is already a member's folder; choose another, or delete it to start over")
-    listen = _listen_address(listen)
+    listen = listen_address(listen)
     if join_listen is not None:
-        join_listen = _listen_address(join_listen)
+        join_listen = listen_address(join_listen)
         if join_listen.rpartition(":")[2] == listen.rpartition(":")[2]:
             raise SettingsError(f"the join address {join_listen} needs a different port than {listen}")
+    published = () if outbound_only else tuple(addresses) or (listen,)
     passphrase = read_passphrase(passphrase_file, prompt)
     make_private_folder(root)
     try:
         until_ms = time.time_ns() // 1_000_000 + tls_days * DAY_MS
-        card = create_keys(root, OrgId(org), tuple(addresses) or (listen,), passphrase, until_ms)
+        card = create_keys(root, OrgId(org), published, passphrase, until_ms)
     except ValueError as error:
         raise SettingsError(str(error)) from error
     write_card(folder.card, card)
@@ -77,7 +85,7 @@ def create_member(
     return card
 
 
-def _listen_address(address: str) -> str:
+def listen_address(address: str) -> str:
     """Validate a host:port, and replace port 0 with a free port."""
     host, _, port = address.rpartition(":")
     if not host or not port.isdecimal() or int(port) > 65_535:
@@ -182,13 +190,26 @@ def open_join_port(root: Path) -> str:
 
     The daemon opens it within seconds, or when it starts. Raises `SettingsError`, `OSError`.
     """
-    settings, file = read_settings(root), Folder(root).settings
+    settings = read_settings(root)
     if settings.join_listen is not None:
         return settings.join_listen
-    listen = _listen_address(f"{settings.listen.rpartition(':')[0]}:0")
-    # Prepend it: in TOML, a key after a table header belongs to that table.
-    write_atomically(file, f'join_listen = "{listen}"\n'.encode() + file.read_bytes(), mode=PUBLIC_MODE)
+    host, _, port = settings.listen.rpartition(":")
+    # A firewall needs a port that its operator can predict. Members that share loopback may have adjacent ports.
+    join_port = 0
+    if port.isdecimal() and not is_loopback(settings.listen) and _is_free(int(port) + 1):
+        join_port = int(port) + 1
+    listen = listen_address(f"{host}:{join_port}")
+    set_setting(root, "join_listen", listen)
     return listen
+
+
+def _is_free(port: int) -> bool:
+    try:
+        with socket.socket() as probe:
+            probe.bind(("", port))
+    except (OSError, OverflowError):
+        return False
+    return True
 
 
 def _chain_of(ledger: Path) -> bytes:

@@ -319,7 +319,8 @@ class Settings(_Strict):
     """`host:port` that the daemon binds. Peers connect to the addresses on the member's card."""
     join_listen: str | None = None
     """`host:port` where invited organisations fetch the network's details and apply to join. `lepton init
-    --join-listen` sets it, as does `lepton network invite` if it is missing."""
+    --join-listen` sets it. If it is missing, `lepton network invite` takes the port after that of `listen`, or any
+    free port on loopback."""
     announce: bool = False
     """Whether `lepton network discover` shows this organisation on the local network, on the interfaces where it
     listens."""

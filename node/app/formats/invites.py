@@ -7,13 +7,14 @@ addresses cannot substitute another network.
 import base64
 import binascii
 import hashlib
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from node.app.text.timestamps import DAY_MS
 from node.base.addresses import is_address
 from node.base.codec import DecodeError, decode, encode
 from node.base.errors import ExplainedError
-from node.base.types import CardBody, Digest, PublicKey
+from node.base.types import CardBody, Digest, OrgId, PublicKey
 
 PREFIX = "lepton-"
 CHARACTERS_MAX = 1_024
@@ -76,8 +77,23 @@ def code_of(key: PublicKey | Digest) -> str:
 
     It has 60 bits, which makes it impractical to find another key with the same code.
     """
-    letters = base64.b32encode(hashlib.sha256(b"lepton/code\x00" + key).digest()).decode().lower()[:12]
-    return "-".join(letters[at : at + 4] for at in (0, 4, 8))
+    return _code(b"lepton/code\x00" + key, characters=12)
+
+
+def roster_code(chain: Digest, keys: Mapping[OrgId, PublicKey]) -> str:
+    """A 32-character code over the genesis and each member's name and organisation key.
+
+    It has 160 bits. A founder chooses the roster, and so could search for any two rosters with one code, which takes
+    only the square root of the work to match a given code.
+    """
+    # No name has a zero byte, and all keys have the same length.
+    roster = b"".join(org.encode() + b"\x00" + keys[org] for org in sorted(keys))
+    return _code(b"lepton/roster\x00" + chain + roster, characters=32)
+
+
+def _code(content: bytes, *, characters: int) -> str:
+    letters = base64.b32encode(hashlib.sha256(content).digest()).decode().lower()
+    return "-".join(letters[at : at + 4] for at in range(0, characters, 4))
 
 
 def invite_to(card: CardBody, port: int, chain: Digest, until_ms: int) -> Invite:

@@ -34,6 +34,15 @@ class Peer(Link):
     connected: bool
     height: int | None
     conduct: dict[str, Any] | None
+    linked_with: NotRequired[list[str]]
+    """The connected members that report a link to it."""
+
+
+class Roster(TypedDict):
+    """The members and candidates. Operators who have the same code are in the same network with the same keys."""
+
+    orgs: list[str]
+    code: str
 
 
 class Cluster(TypedDict):
@@ -154,6 +163,12 @@ class CapabilityStatus(TypedDict):
     """When the daemon last finished verifying its stored data; None if it hasn't since startup."""
     key_files: NotRequired[list[str]]
     """The files of the newest keys that the daemon has loaded."""
+    admission: NotRequired[str | None]
+    """What this organisation waits for, until the members admit it."""
+    download: NotRequired[str | None]
+    """How far a newcomer or a returning member has come with the download of the ledger."""
+    roster: NotRequired[Roster | None]
+    """None unless the ledger has this member's admission."""
 
 
 class Status(CapabilityStatus):

@@ -7,7 +7,7 @@ opaque to this package. The limits on peers and unauthenticated clients are in `
 from node.edge.transport.allowance import select_evictions
 from node.edge.transport.credentials import TlsKey
 from node.edge.transport.health import LinkHealth, TransportHealth
-from node.edge.transport.join import JoinRefused, JoinServer, certificate_at, introduction, show_card
+from node.edge.transport.join import JoinRefused, JoinServer, certificate_at, introduction, report_at, show_card
 from node.edge.transport.ports import free_port
 from node.edge.transport.probe import probe_tcp, proves
 from node.edge.transport.proxy import Proxy, ProxyDenied, ProxyLoginFailed, ProxyUnreachable
@@ -36,6 +36,7 @@ __all__ = [
     "introduction",
     "probe_tcp",
     "proves",
+    "report_at",
     "select_evictions",
     "show_card",
 ]

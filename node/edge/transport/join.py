@@ -1,4 +1,4 @@
-"""The join port, where non-members fetch the network's genesis file and submit their cards (public keys).
+"""The join port, where non-members fetch the genesis file, submit their cards (public keys) and follow the vote.
 
 The server requires no client certificate. The caller pins the certificate from the member's card or an invite.
 """
@@ -31,6 +31,9 @@ EACH = Rate(at_once=16, every_s=7_200.0)
 """Card rate per source network. A member stores only a few dozen cards, which one client must not fill."""
 ALL = Rate(at_once=60, every_s=1.0)
 """Card rate over all source networks."""
+EACH_REPORT = Rate(at_once=64, every_s=0.2)
+"""Report rate per source network. Each waiting applicant asks every few seconds, and several may share an address."""
+ALL_REPORTS = Rate(at_once=256, every_s=0.02)
 
 _OPTIONS = [
     ("grpc.so_reuseport", 0),
@@ -52,6 +55,8 @@ class JoinRefused(Exception):
 
 Introduce = Callable[[bytes], tuple[bytes, Sequence[bytes]]]
 """For a chain's id, returns the genesis file and the founders' newest cards. Raises `JoinRefused`, `OSError`."""
+MakeReport = Callable[[bytes, bytes], bytes]
+"""For a chain's id and an applicant's organisation key, returns an encoded report. Raises `JoinRefused`, `OSError`."""
 Receive = Callable[[bytes, str], str]
 """Handles a card, given its bytes and the source network, and returns a message for the sender. Raises `JoinRefused`,
 `OSError`.
@@ -59,12 +64,13 @@ Receive = Callable[[bytes, str], str]
 
 
 class JoinServer(join_pb2_grpc.JoinServicer):
-    """Serves the join port, passing cards to `receive` and network queries to `introduce`."""
+    """Serves the join port, passing cards to `receive` and network queries to `introduce` and `report`."""
 
     def __init__(
         self,
         receive: Receive,
         introduce: Introduce,
+        report: MakeReport,
         tls: Sequence[TlsKey],
         *,
         clock: Callable[[], float] = time.monotonic,
@@ -72,10 +78,12 @@ class JoinServer(join_pb2_grpc.JoinServicer):
         """`tls` are this member's keys, newest first. The server uses the one whose certificate the caller knows."""
         self._receive = receive
         self._introduce = introduce
+        self._report = report
         self._tls = tuple(tls)
         self._fresh: Any = None
         self._query_limiter = NetworkRateLimiter(EACH, ALL, clock, networks_max=NETWORKS_MAX)
         self._card_limiter = NetworkRateLimiter(EACH, ALL, clock, networks_max=NETWORKS_MAX)
+        self._report_limiter = NetworkRateLimiter(EACH_REPORT, ALL_REPORTS, clock, networks_max=NETWORKS_MAX)
         self._strangers = UnauthenticatedLimit()
         self._server: Any = None
         self.bound_port = 0
@@ -109,6 +117,10 @@ class JoinServer(join_pb2_grpc.JoinServicer):
     async def Show(self, request: join_pb2.CardShown, context: Any) -> join_pb2.Received:
         async with _handle_call(context, self._card_limiter) as network:
             return join_pb2.Received(answer=self._receive(request.card, network))
+
+    async def Report(self, request: join_pb2.ReportAsked, context: Any) -> join_pb2.Reported:
+        async with _handle_call(context, self._report_limiter):
+            return join_pb2.Reported(report=self._report(request.chain, request.applicant))
 
     def renew(self, tls: Sequence[TlsKey]) -> None:
         """Use these TLS keys from now on, newest first."""
@@ -164,6 +176,18 @@ async def introduction(
     async with _stub(router, address, certificate, f"cannot get the network from {address}") as stub:
         reply = await stub.Introduce(join_pb2.NetworkAsked(chain=chain), timeout=CALL_TIMEOUT_S)
     return reply.genesis, tuple(reply.cards)
+
+
+async def report_at(router: Router, address: str, certificate: bytes, chain: bytes, applicant: bytes) -> bytes | None:
+    """The encoded report of the member at this address; None if it runs 0.7.0 or earlier. Raises `LinkError`."""
+    async with _stub(router, address, certificate, f"cannot get the members from {address}") as stub:
+        try:
+            reply = await stub.Report(join_pb2.ReportAsked(chain=chain, applicant=applicant), timeout=CALL_TIMEOUT_S)
+        except grpc.aio.AioRpcError as error:
+            if error.code() == grpc.StatusCode.UNIMPLEMENTED:
+                return None
+            raise
+    return bytes(reply.report)
 
 
 async def show_card(router: Router, address: str, certificate: bytes, card: bytes) -> str:

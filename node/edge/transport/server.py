@@ -112,7 +112,7 @@ class LinkServer:
 
     def _certificates(self) -> list[bytes]:
         others = (org for org in self._members.orgs() if org != self._identity.org)
-        return [certificate for org in others for certificate in self._members.certificates(org)]
+        return [certificate for org in others for certificate in self._members.caller_certificates(org)]
 
     def _handlers(self) -> Any:
         def handler(purpose: Purpose) -> Any:
@@ -171,14 +171,16 @@ class LinkServer:
         values = claimed_values(context.invocation_metadata())
         claimed = claimed_org(values)
         presented = self._client_certificate(context)
-        holder = next((org for org in self._members.orgs() if presented in self._members.certificates(org)), None)
+        holder = next(
+            (org for org in self._members.orgs() if presented in self._members.caller_certificates(org)), None
+        )
 
         def refusal(kind: RefusalKind, reason: str) -> Refusal:
             return Refusal(kind, claimed, holder, reason)
 
         if claimed is None:
             return refusal(RefusalKind.NO_CLAIM, "the call does not identify its organisation")
-        accepted = self._members.certificates(claimed)
+        accepted = self._members.caller_certificates(claimed)
         if not accepted or claimed == self._identity.org:
             return refusal(RefusalKind.NOT_A_MEMBER, f"{claimed} is not allowed to connect")
         if presented is None or presented not in accepted:

@@ -26,6 +26,7 @@ from node.engine.sync.requests import (
     SnapshotsRequest,
 )
 from node.ledger.errors import LedgerError, Untrusted
+from node.ledger.light_client import TrustPath
 from node.ledger.snapshot import (
     CHUNK_BYTES_MAX,
     HEAD_BYTES_MAX,
@@ -116,6 +117,7 @@ class SnapshotSync(Capability):
         *,
         genesis: Genesis,
         verify: Verifier,
+        verify_history: Callable[[TrustPath], Awaitable[None]],
         engine: Engine,
         fetcher: Fetcher,
         snapshot_store: SnapshotStore,
@@ -126,8 +128,10 @@ class SnapshotSync(Capability):
         log: Callable[[str], None],
         on_fault: Callable[[OrgId, str], None],
     ) -> None:
+        """`verify_history` is `CheckpointSync.verify_snapshot`."""
         self._genesis = genesis
         self._verify = verify
+        self._verify_history = verify_history
         self._engine = engine
         self._fetcher = fetcher
         self._snapshot_store = snapshot_store
@@ -305,10 +309,12 @@ class SnapshotSync(Capability):
     async def _open(self, peer: OrgId, offer: SnapshotOffer) -> None:
         try:
             answer = await self._get(peer, SnapshotHeadRequest(offer.height), HEAD_BYTES_MAX)
+            head = await asyncio.to_thread(self._verified_head, offer, answer)
+            await self._verify_history(head.path)
             async with self._writing:
                 if self._opening != (peer, offer):
                     return
-                head, missing = await asyncio.to_thread(self._checked_head, offer, answer)
+                missing = await asyncio.to_thread(self._store_head, offer, head, answer)
                 if self._opening != (peer, offer):
                     return
                 self._head = head
@@ -378,16 +384,20 @@ class SnapshotSync(Capability):
             return None
         return SnapshotOffer(head.height, parts_digest(head.parts))
 
-    def _checked_head(self, offer: SnapshotOffer, data: bytes) -> tuple[SnapshotHead, tuple[int, ...]]:
-        """Store a valid head, and return which of its chunks are missing. Raises `Untrusted`, `OSError`."""
+    def _verified_head(self, offer: SnapshotOffer, data: bytes) -> SnapshotHead:
+        """Decode a head, and verify it from the genesis. Raises `Untrusted`."""
         head = decode_head(data)
         if SnapshotOffer(head.height, parts_digest(head.parts)) != offer:
             raise Untrusted("the snapshot does not match the offer")
         verify_head(self._genesis, head, self._verify)
+        return head
+
+    def _store_head(self, offer: SnapshotOffer, head: SnapshotHead, data: bytes) -> tuple[int, ...]:
+        """Store a verified head, and return which of its chunks are missing. Raises `Untrusted`, `OSError`."""
         self._snapshot_store.begin_incoming(data, same=self._partial_download() == offer)
         stored = set()
         for index, chunk in self._snapshot_store.incoming_chunks():
             if index < len(head.parts) and index not in stored:
                 chunk_writes(head.parts[index], chunk)
                 stored.add(index)
-        return head, tuple(index for index in range(len(head.parts)) if index not in stored)
+        return tuple(index for index in range(len(head.parts)) if index not in stored)

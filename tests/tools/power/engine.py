@@ -36,7 +36,7 @@ from node.edge.telemetry import SystemClock
 from node.engine.exchange import Fetcher, Server
 from node.engine.loop import Engine
 from node.engine.replica import Replica
-from node.engine.sync import SnapshotSync, Terms
+from node.engine.sync import CheckpointSync, SnapshotSync, Terms
 from node.ledger.cards import TIME_MS_LIMIT
 from node.ledger.contracts.sharing import Register
 from node.ledger.genesis import genesis_writes
@@ -179,11 +179,13 @@ class EngineMember:
             on_cut=lambda cut: _broken(cut.peer, cut.reason),
             on_evidence=lambda first, second: _broken(first.org, "signed twice"),
         )
+        fetcher = Fetcher(self.org, noted, clock, tuple, _broken)
         self._sync = SnapshotSync(
             genesis=founding.genesis,
             verify=founding.verify,
+            verify_history=CheckpointSync(self.engine, inner.chain, fetcher, noted.connected).verify_snapshot,
             engine=self.engine,
-            fetcher=Fetcher(self.org, noted, clock, tuple, _broken),
+            fetcher=fetcher,
             snapshot_store=snapshot_store,
             make=lambda cancelled: partial(snapshot_store.make, inner.frozen(), cancelled),
             prune=inner.prune,

@@ -23,6 +23,7 @@ class Desk:
         self.society = society
         self.is_behind = False
         self.connected = {"ada", "bob", "cid", "dot"}
+        self.online = set()
         self.told: list[tuple[str, bytes, Hashable]] = []
         self.duties = Duties(
             EVE,
@@ -32,6 +33,7 @@ class Desk:
             head=self.head,
             is_behind=lambda: self.is_behind,
             connected=lambda: self.connected,
+            is_online=lambda org: org in self.online,
         )
 
     def head(self) -> tuple[Height, Digest]:
@@ -85,6 +87,24 @@ async def test_a_candidate_tells_that_it_is_ready_once_it_has_caught_up_until_th
 
         assert society.call("eve", "ready", society.root()).accepted
         assert await desk.look() == []
+
+
+async def test_candidate_waits_if_it_would_lack_a_quorum_beside_another_candidate():
+    society = Society(["ada"])
+    for org in ("eve", "fay"):
+        society.pass_motion(Admit(society.card(org)))
+    desk = Desk(society)
+    desk.connected = {"ada"}
+    desk.online = {"fay"}
+    async with desk.at_work():
+        assert await desk.look() == []
+
+        desk.online = set()
+        assert await desk.look() == ["membership.ready"]
+
+        desk.online = {"fay"}
+        desk.connected = {"ada", "fay"}
+        assert await desk.look() == ["membership.ready"]
 
 
 async def test_each_admission_is_a_matter_of_its_own(society: Society):

@@ -57,7 +57,7 @@ def test_a_sole_founder_is_told_to_import_the_ledger_first():
     reason = why_silent("ada", {})
 
     assert RISKY_ADVICE not in reason
-    assert "If others joined later, stop the daemon and import a newer ledger" in reason
+    assert "If others joined later, ask one for an invite" in reason
 
 
 def test_a_member_does_not_vote_under_a_protocol_version_that_it_lacks():

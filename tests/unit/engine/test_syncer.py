@@ -88,10 +88,15 @@ class SlowFiles(SnapshotFiles):
             self.dropped.set()
 
 
+async def accept_history(path):
+    """tests/members/test_checkpoints.py tests the real check."""
+
+
 def sync_of(chain, engine, peer, snapshot_store, *, every=0, make=None):
     return SnapshotSync(
         genesis=chain.founding.genesis,
         verify=chain.founding.verify,
+        verify_history=accept_history,
         engine=engine,
         fetcher=Fetcher(OrgId("ada"), peer, FastClock(), tuple, lambda org, reason: None),
         snapshot_store=snapshot_store,

@@ -65,7 +65,7 @@ def _before_start(
         "withheld task results, and changes to users or node.toml.",
     )
     if staged.genesis.exists() and not staged.ledger.exists():
-        yield "no-ledger", f"If the genesis lists no current peer, import a ledger: {lepton} chain import FILE"
+        yield "no-ledger", f"If the member finds no peer, ask one for an invite: {lepton} network join INVITE"
 
 
 def _after_start(staged: Folder, survivors: tuple[str, ...], lepton: str) -> Iterator[tuple[str, str]]:

@@ -104,8 +104,10 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
     ledger, card = snapshot.ledger, snapshot.card
     if ledger is None or card is None:
         return
+    if snapshot.daemon is not None and (snapshot.daemon.admission or snapshot.daemon.download):
+        return  # The ledger is out of date, and the area `admission` says why.
     if ledger.standing is None:
-        advice = f"to request membership, run: {snapshot.lepton} network apply"
+        advice = f"start the daemon, which waits for the members' votes: {snapshot.lepton} run"
         yield Finding("keys", Severity.PROBLEM, f"{snapshot.org} is not on the ledger", advice)
         return
     for name in ledger.revoked:

@@ -6,16 +6,21 @@ import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 
+from node.app.admin.daemon_status import DaemonInfo
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import LookupInfo, OutboundInfo, Snapshot, TunnelInfo
+from node.app.daemon.joining.download import pending_checkpoint
 from node.app.daemon.members import LedgerMembers
 from node.app.folder.creation import read_peer_cards
+from node.app.folder.introduction import read_introduction
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
+from node.app.text.member_lists import LISTED_MAX
 from node.app.text.units import counted
 from node.base.addresses import is_address
 from node.base.codec import DecodeError
 from node.base.ports import LinkError
+from node.base.types import OrgId
 from node.edge.storage import FileError, SqliteReader, StoreError, read_genesis
 from node.edge.transport import ProxyDenied, ProxyLoginFailed, ProxyUnreachable, Router, host_of
 from node.engine.duties import links_needed
@@ -37,7 +42,7 @@ async def probe_outbound(folder: Folder, settings: Settings, connected: Collecti
     except SettingsError as error:
         return OutboundInfo(settings.network.proxy, str(error), variables)
     router = Router(proxy)
-    peers = await asyncio.to_thread(_peer_addresses, folder)
+    peers = await asyncio.to_thread(_peer_addresses, folder, settings.org_id)
     targets = [(org, at) for org in peers if org != settings.org for at in peers[org][:ADDRESSES_PER_PEER_MAX]]
     # The proxy resolves the names that it is asked to connect to.
     resolved_here = [address for _, address in targets if router.proxy_for(address) is None]
@@ -55,14 +60,19 @@ async def probe_outbound(folder: Folder, settings: Settings, connected: Collecti
     return OutboundInfo(settings.network.proxy, None, variables, tuple(lookups), tuple(tunnels))
 
 
-def _peer_addresses(folder: Folder) -> Mapping[str, Sequence[str]]:
-    """The addresses on the ledger, or in the genesis before the first start. Other checks report damaged files."""
+def _peer_addresses(folder: Folder, own: OrgId) -> Mapping[str, Sequence[str]]:
+    """The addresses that the daemon dials, or will dial at its first start. Other checks report damaged files."""
     with suppress(FileError, StoreError, DecodeError):
+        genesis = read_genesis(folder.genesis).body
+        stored = read_introduction(folder.root, genesis.digest)
         if not folder.ledger.exists():
-            cards = [*read_genesis(folder.genesis).body.cards, *read_peer_cards(folder.root).values()]
+            known = genesis.cards if stored is None else stored.introduction.cards
+            cards = [*known, *read_peer_cards(folder.root).values()]
             return {card.body.org: list(filter(is_address, card.body.addresses)) for card in cards}
         with closing(SqliteReader(folder.ledger, frozen=True)) as reader:
             members = LedgerMembers(reader, read_peer_cards(folder.root))
+            if stored is not None and pending_checkpoint(stored.introduction, own, reader.height()) is not None:
+                members.introduce(stored.introduction.cards)
             return {org: members.addresses(org) for org in members.orgs()}
     return {}
 
@@ -130,8 +140,15 @@ def dns(snapshot: Snapshot) -> Iterator[Finding]:
 
 
 def admission(snapshot: Snapshot) -> Iterator[Finding]:
-    """A candidate that does not start voting, because it could not reach a quorum."""
+    """An applicant that waits or downloads, or a candidate that does not start voting because it reaches no quorum."""
     ledger, daemon = snapshot.ledger, snapshot.daemon
+    if daemon is not None and daemon.admission is not None:
+        advice = "give the members your code, for example by phone. This member then starts voting by itself"
+        yield Finding("admission", Severity.NOTE, daemon.admission, advice)
+        return
+    if daemon is not None and daemon.download is not None:
+        yield _download(daemon, daemon.download)
+        return
     if ledger is None or ledger.standing != "candidate" or daemon is None or daemon.agreement is None:
         return
     others = set(daemon.agreement.members) - {snapshot.org}
@@ -142,3 +159,11 @@ def admission(snapshot: Snapshot) -> Iterator[Finding]:
         message = f"this organisation remains a candidate until it is connected to {members}; it reaches {len(reached)}"
         advice = f"accept connections from {', '.join(sorted(others - reached))}, or ask them to; see docs/deploy.md"
         yield Finding("admission", Severity.PROBLEM, message, advice)
+
+
+def _download(daemon: DaemonInfo, progress: str) -> Finding:
+    if any(peer.connected for peer in daemon.peers):
+        return Finding("admission", Severity.NOTE, progress, "wait; this member then starts voting by itself")
+    failures = [f"{peer.org}: {peer.failure or 'no answer'}" for peer in daemon.peers[:LISTED_MAX]]
+    advice = "allow outbound connections to the members' ports, and ask their operators to run lepton doctor"
+    return Finding("admission", Severity.WARNING, f"{progress} No member is connected. {'; '.join(failures)}", advice)

@@ -21,7 +21,7 @@ OUTSIDE = {None: "not admitted yet", "suspended": "suspended", "removed": "no lo
 def quorum(snapshot: Snapshot) -> Iterator[Finding]:
     """Whether enough members are connected, vote, and have caught up."""
     daemon = snapshot.daemon
-    if daemon is None or daemon.agreement is None:
+    if daemon is None or daemon.agreement is None or daemon.admission or daemon.download:
         return
     consensus = daemon.agreement
     connected = {peer.org for peer in daemon.peers if peer.connected} | {snapshot.org}
@@ -31,9 +31,8 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
         # The members refuse its connections, so their state is unknown.
         status = OUTSIDE[snapshot.ledger.standing]
         message = f"this organisation is {status}, so it cannot see whether the network is committing blocks"
-        yield Finding(
-            "quorum", Severity.PROBLEM, message, f"to request membership, run: {snapshot.lepton} network apply"
-        )
+        advice = f"to apply, ask a member for an invite, and run: {snapshot.lepton} network join INVITE"
+        yield Finding("quorum", Severity.PROBLEM, message, advice)
         return
     if len(present) < consensus.quorum:
         shortfall = consensus.quorum - len(present)

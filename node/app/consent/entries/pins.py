@@ -43,11 +43,16 @@ def is_accepted(journal: Journal, card: Card) -> bool:
     return _pinned_card(journal, card.body.org) == card
 
 
+def is_known(journal: Journal, org: OrgId) -> bool:
+    """Whether any card of this member was ever pinned or stopped."""
+    return bool(journal.history(Name.of(Kind.MEMBER, org)))
+
+
 def new_pins(journal: Journal, cards: Iterable[Card]) -> Iterator[Permit]:
     """The pins for signed cards that are a member's first, or later ones with its pinned key."""
     for card in cards:
         pinned = _pinned_card(journal, card.body.org)
-        is_first = not journal.history(Name.of(Kind.MEMBER, card.body.org))
+        is_first = not is_known(journal, card.body.org)
         has_pinned_key = card.body.organisation_key == journal.pinned_key(card.body.org)
         is_later = pinned is not None and card.body.sequence > pinned.body.sequence
         if is_first:

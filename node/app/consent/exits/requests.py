@@ -18,7 +18,14 @@ Exit = Callable[[OrgId, Any], Refusal | None]
 """Asks the gate about a peer's request."""
 
 WITHOUT_ROWS: Final = frozenset(
-    {"LeaseLoadRequest", "ReachRequest", "SnapshotsRequest", "SnapshotHeadRequest", "SnapshotChunkRequest"}
+    {
+        "HeadersRequest",
+        "LeaseLoadRequest",
+        "ReachRequest",
+        "SnapshotsRequest",
+        "SnapshotHeadRequest",
+        "SnapshotChunkRequest",
+    }
 )
 """The requests whose responses owe nothing to this member's data."""
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from node.app.consent.entries.pins import is_accepted, pin_of, signed_cards
+from node.app.consent.entries.pins import is_accepted, is_known, pin_of, signed_cards
 from node.app.consent.entries.shown import Shown
 from node.app.consent.kinds import remains
 from node.app.consent.kinds.interface import Local
@@ -44,6 +44,8 @@ class Member(Local):
 
     def unconfirmed(self, shown: Shown) -> Iterable[Permit]:
         for org, card in signed_cards(shown.state, shown.org).items():
+            if not is_known(shown.journal, org):
+                continue  # The daemon pins a first card by itself, once its ledger is recent.
             if membership.may_connect(view(shown.state, membership.NAME), org) and not is_accepted(shown.journal, card):
                 yield pin_of(card)
 

@@ -28,14 +28,17 @@ class PinnedKeys:
         self._store = store
         self._clock = clock
         self._cards: dict[OrgId, Card] = {}
-        self.refresh()
 
-    def refresh(self) -> None:
-        """Read the cards, and pin those that chain to the pinned keys. Call it when the membership has changed."""
+    def refresh(self, *, is_recent: bool) -> None:
+        """Read the cards, and pin those that chain to the pinned keys. Call it first, and when the membership changes.
+
+        Unless the ledger `is_recent`, no key is pinned at first sight: a vote may have replaced it since.
+        """
         for call in self._presented():
             self._journal.reconcile(partial(pins.endorsed_pins, call=call))
         self._cards = pins.signed_cards(self._store.state, self._org)
-        self._journal.reconcile(partial(pins.new_pins, cards=self._cards.values()))
+        cards = [card for org, card in self._cards.items() if is_recent or pins.is_known(self._journal.read(), org)]
+        self._journal.reconcile(partial(pins.new_pins, cards=cards))
 
     def shown_key(self, org: OrgId) -> PublicKey | None:
         """The organisation key of a member's card on the ledger, if that is the pinned card."""

@@ -65,7 +65,9 @@ def _pins_and_budgets(folder: Folder, shown: Shown) -> Iterator[Entry]:
     retired = sorted(folder.retired.glob("*")) if folder.baseline.exists() else []
     for each in (*map(Folder, retired), folder):
         with stored_ledger(each) as state:
-            yield from new_pins(shown.journal, signed_cards(state, shown.org).values())
+            # A newcomer's founders may be gone. Its daemon pins the cards once its ledger is recent.
+            if has_blocks(state):
+                yield from new_pins(shown.journal, signed_cards(state, shown.org).values())
             for data in privacy.budgeted(state, shown.org):
                 budget = replace(shown, state=state).budget(data)
                 yield from tightened(shown.journal, budget, "the ledger shows a lower limit")

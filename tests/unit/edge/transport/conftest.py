@@ -28,6 +28,8 @@ class FakeMembers:
     def certificates(self, org: OrgId) -> tuple[bytes, ...]:
         return self.accepted.get(org, ())
 
+    caller_certificates = certificates
+
     def addresses(self, org: OrgId) -> tuple[str, ...]:
         return self.where.get(org, ())
 

@@ -260,7 +260,10 @@ async def test_strangers_at_the_join_port_cost_no_member_its_link(parties):
     parties.introduce(victim, linked)
     await victim.linked(linked)
     server = JoinServer(
-        lambda card, network: "received", lambda chain: (b"", ()), [TlsKey(victim.tls.key_pem, victim.tls.certificate)]
+        lambda card, network: "received",
+        lambda chain: (b"", ()),
+        lambda chain, applicant: b"",
+        [TlsKey(victim.tls.key_pem, victim.tls.certificate)],
     )
     await server.start(f"127.0.0.2:{port}")
     opened, ends = [], []

@@ -30,7 +30,7 @@ def made() -> TlsKey:
 
 @asynccontextmanager
 async def listening(receive, *keys, now_s=lambda: 0.0):
-    server = JoinServer(receive, tell, keys, clock=now_s)
+    server = JoinServer(receive, tell, lambda chain, applicant: chain + applicant, keys, clock=now_s)
     await server.start("127.0.0.1:0")
     try:
         yield server, f"127.0.0.1:{server.bound_port}"
