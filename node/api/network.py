@@ -1,23 +1,26 @@
 """Network membership: founding, joining and voting on motions."""
 
+import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 from node.api import joining
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.joining import Invited, Joined, Nearby, card_named
 from node.api.membership.about import confirm_about
-from node.api.session import Question, Session
+from node.api.session import Question, Session, accepted, warn_if_slow
 from node.api.shapes import Membership, Motion
 from node.app.admin.refounding.step import Refounding
 from node.app.daemon.applicants import Applicant
 from node.app.folder.creation import create_solo_network
 from node.app.text.versions import installed_cel_version
-from node.base.codec import decode
-from node.base.types import Digest, Height, Parameters, PublicKey, is_cel_version
+from node.base.codec import decode, encode
+from node.base.types import Card, Digest, Height, Parameters, PublicKey, is_cel_version
 from node.edge.rpc import Outcome, topics
+from node.edge.rpc.calls import Calls
 from node.edge.rpc.shapes import Status
 from node.ledger import protocol
 from node.ledger.contracts import membership
@@ -73,10 +76,12 @@ class Network:
     ) -> Joined:
         """Install the invite's genesis file and apply for admission. Start the daemon afterwards.
 
-        The proxy arguments are the settings of `[network]` in node.toml, and are saved there once they have worked.
+        A member that knows none of its current peers calls it too, with an invite from any of them. The proxy
+        arguments are the settings of `[network]` in node.toml, and are saved there once they have worked.
 
         Raises:
-            InviteError: The invite is malformed or expired, or doesn't match the member's response.
+            InviteError: The invite is malformed or expired, or doesn't match the member's response. Or this member has
+                only a loopback address, and the inviter is on another machine.
             LinkError: None of the invite's addresses could be reached.
         """
         credentials_file = None if proxy_credentials_file is None else Path(proxy_credentials_file)
@@ -105,10 +110,19 @@ class Network:
 
     async def support(self, motion: str) -> Vote:
         """Vote for an open motion, given its id or a unique prefix."""
-        selected = await self.motion(motion)
-        if selected["kind"] == "upgrade":
-            return await self.upgrade(selected["about"]["protocol"])
-        return await self._vote(decode(membership.Support, bytes.fromhex(selected["support"])).motion)
+        (vote,) = await self.support_all([motion])
+        return vote
+
+    async def support_all(self, motions: Sequence[str]) -> list[Vote]:
+        """Vote for several open motions at once, such as those of `admit_all`."""
+        selected = {candidate["id"]: candidate for candidate in [await self.motion(motion) for motion in motions]}
+        upgrades = [motion["about"]["protocol"] for motion in selected.values() if motion["kind"] == "upgrade"]
+        if upgrades and len(selected) > 1:
+            raise InvalidArgument("vote for an upgrade by itself, with: lepton network upgrade")
+        if upgrades:
+            return [await self.upgrade(upgrades[0])]
+        calls = [decode(membership.Support, bytes.fromhex(motion["support"])) for motion in selected.values()]
+        return await self._vote_together([call.motion for call in calls])
 
     async def withdraw(self, motion: str) -> Outcome:
         """Withdraw this member's vote for an open motion."""
@@ -118,17 +132,21 @@ class Network:
     async def admit(self, card: Path | str) -> Vote:
         """Vote to admit an organisation, given an applicant's name or a card file.
 
-        First verify its code or organisation key out of band, such as by phone.
+        First verify its code or organisation key out of band, such as by phone. This member dials the card's addresses,
+        and the outcome's notes say whether they answer.
         """
-        try:
-            applicant = card_named(self._session, card)
-        except InvalidArgument as error:
-            # An admitted applicant is no longer listed.
-            states = {one["org"]: one["state"] for one in (await self.members())["members"]}
-            if states.get(str(card)) in ("candidate", "member"):
-                raise InvalidArgument(f"{card} has already been admitted, so it needs no more votes") from error
-            raise
-        return await self._vote(membership.Admit(applicant))
+        (vote,) = await self.admit_all([card])
+        return vote
+
+    async def admit_all(self, cards: Sequence[Path | str]) -> list[Vote]:
+        """Vote to admit several organisations, each as in `admit`. If a name is unknown, no vote is cast.
+
+        The votes get into one block, so that none of the newcomers has a vote on the others.
+        """
+        applicants = list(dict.fromkeys([await self._applicant(card) for card in cards]))
+        if len({applicant.body.org for applicant in applicants}) < len(applicants):
+            raise InvalidArgument("two of these cards have the same name: pass only one of them")
+        return await self._vote_together([membership.Admit(applicant) for applicant in applicants])
 
     async def suspend(self, org: str) -> Vote:
         """Vote to suspend a member: it can neither vote nor connect until it is admitted again."""
@@ -241,14 +259,58 @@ class Network:
         confirm_about(self._session, {"contact": contact} if contact else {})
         return await self._session.submit(membership.NAME, "contact", Contact(contact))
 
+    async def _applicant(self, card: Path | str) -> Card:
+        try:
+            return card_named(self._session, card)
+        except InvalidArgument as error:
+            # An admitted applicant is no longer listed.
+            states = {one["org"]: one["state"] for one in (await self.members())["members"]}
+            if states.get(str(card)) in ("candidate", "member"):
+                raise InvalidArgument(f"{card} has already been admitted, so it needs no more votes") from error
+            raise
+
     async def _vote(self, motion: membership.Motion) -> Vote:
+        (vote,) = await self._vote_together([motion])
+        return vote
+
+    async def _vote_together(self, motions: Sequence[membership.Motion]) -> list[Vote]:
+        outcomes = await _submit_votes(self._session, motions)
+        open_motions = {motion["id"]: motion for motion in (await self.members())["motions"]}
+        reports = await asyncio.gather(*(_dial_if_applicant(self._session, motion) for motion in motions))
+        votes = []
+        for motion, outcome, notes in zip(motions, outcomes, reports, strict=True):
+            pending = open_motions.get(membership.motion_id(motion).hex())
+            votes.append(Vote(replace(outcome, notes=(*outcome.notes, *notes)), pending))
+        return votes
+
+
+async def _submit_votes(session: Session, motions: Sequence[membership.Motion]) -> list[Outcome]:
+    """Several votes get into one block, so that the same members decide on all of them. Raises `NotAccepted`."""
+    calls = []
+    for motion in motions:
         if isinstance(motion, membership.Upgrade):
-            outcome = await self._session.submit(membership.NAME, "upgrade", motion)
-        else:
-            outcome = await self._session.submit(membership.NAME, "support", membership.Support(motion))
-        id_ = membership.motion_id(motion).hex()
-        pending = next((candidate for candidate in (await self.members())["motions"] if candidate["id"] == id_), None)
-        return Vote(outcome, pending)
+            assert len(motions) == 1, "`support_all` has checked it"
+            return [await session.submit(membership.NAME, "upgrade", motion)]
+        calls.append(membership.Support(motion))
+    if len(calls) <= 1:
+        return [await session.submit(membership.NAME, "support", call) for call in calls]
+    payloads = [encode(call) for call in calls]
+    replies = await warn_if_slow(session.client.call(Calls.support_together, payloads), session.say)
+    return [accepted(_outcome(reply)) for reply in replies]
+
+
+def _outcome(reply: dict[str, Any]) -> Outcome:
+    id_ = bytes.fromhex(reply["transaction"])
+    return Outcome(id_, reply["final"], reply["height"], reply["accepted"], reply["code"], reply["reason"])
+
+
+async def _dial_if_applicant(session: Session, motion: membership.Motion) -> list[str]:
+    if not isinstance(motion, membership.Admit):
+        return []
+    # Imported lazily: loads the gRPC stubs.
+    from node.api.membership.dialling import dial_applicant
+
+    return await dial_applicant(session.folder, motion.card)
 
 
 def _other_releases(status: Status) -> dict[str, int]:

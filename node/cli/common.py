@@ -55,7 +55,7 @@ def _prompt(label: str, *, twice: bool) -> str:
             raise
         raise CommandError(
             'no passphrase was given: run this command in a terminal, or set passphrase_file = "FILE" in node.toml '
-            "(for lepton init, use --passphrase-file FILE)"
+            "(for a new member, use --passphrase-file FILE)"
         ) from error
     return answer
 
@@ -67,6 +67,7 @@ def call_member(
     yes: bool = False,
     json: bool = False,
     confirm: Callable[[Question], None] | None = None,
+    passphrase: Callable[[], str] = prompt_passphrase,
 ) -> T:
     """Run a call on the member's Python client and return its result.
 
@@ -74,7 +75,8 @@ def call_member(
     """
 
     async def connect_and_call() -> T:
-        async with _client(member, confirm or partial(require_confirmation, yes=yes, json=json)) as client:
+        ask = confirm or partial(require_confirmation, yes=yes, json=json)
+        async with _client(member, ask, passphrase) as client:
             return await call(client)
 
     try:
@@ -85,9 +87,9 @@ def call_member(
         raise
 
 
-def _client(member: MemberFolder, confirm: Callable[[Question], None]) -> Member:
+def _client(member: MemberFolder, confirm: Callable[[Question], None], passphrase: Callable[[], str]) -> Member:
     if not member.remote:
-        return Member(member.dir, confirm=confirm, say=print_note, passphrase=prompt_passphrase)
+        return Member(member.dir, confirm=confirm, say=print_note, passphrase=passphrase)
     # Imported lazily: loads the HTTP client.
     from node.api.remote import RemoteMember
 
@@ -111,20 +113,23 @@ def publish(
     return outcome
 
 
+def outcome_json(outcome: Outcome) -> dict[str, object]:
+    """A transaction's outcome as a JSON object."""
+    return {
+        "transaction": outcome.transaction.hex(),
+        "final": outcome.final,
+        "height": outcome.height,
+        "accepted": outcome.accepted,
+        "code": outcome.code,
+        "reason": outcome.reason,
+        "notes": list(outcome.notes),
+    }
+
+
 def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
     """Print a transaction's outcome, after the summary `done`."""
     if as_json:
-        print_json(
-            {
-                "transaction": outcome.transaction.hex(),
-                "final": outcome.final,
-                "height": outcome.height,
-                "accepted": outcome.accepted,
-                "code": outcome.code,
-                "reason": outcome.reason,
-                "notes": list(outcome.notes),
-            }
-        )
+        print_json(outcome_json(outcome))
     for note in outcome.notes:
         print_note(note)
     if not as_json and outcome.code == PENDING:

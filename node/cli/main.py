@@ -31,6 +31,9 @@ from node.cli.owner import explain_import, explain_permission_error, work_as_own
 with optional_imports("resource"):
     import resource
 
+_CREATING = (("network", "found"), ("network", "join"))
+"""The subcommands that can create a member's folder."""
+
 _closing_notes: ContextVar[set[str]] = ContextVar("closing_notes")
 """What `main` prints last, after a command's output or its error."""
 
@@ -81,17 +84,11 @@ def options(
     To try it on this machine, run `lepton spawn`. To start a real network, one organisation founds it and invites the
     others:
 
-        north$ lepton init --org north --listen 0.0.0.0:7400 --address HOST:7400 \\
-                   --join-listen 0.0.0.0:7401
-        north$ lepton network found --name trio
-        north$ lepton run                   # keep the daemon running
+        north$ lepton network found --run   # asks for names and an address
         north$ lepton network invite        # prints INVITE
-
-        east$  lepton init --org east --listen 0.0.0.0:7400 --address HOST:7400
-        east$  lepton network join INVITE
-        east$  lepton run
-
-        north$ lepton network admit east
+        east$  lepton network join INVITE --run
+        west$  lepton network join INVITE --run
+        north$ lepton network admit east west
 
     To train a model, one member proposes a job, and each participant approves it with its own data:
 
@@ -124,7 +121,8 @@ def options(
         context.obj = MemberFolder(dir)
         return
     is_named = folder_from not in ("", "DEFAULT")
-    is_new = context.invoked_subcommand in ("init", "restore")
+    words = context.meta[WORDS]
+    is_new = context.invoked_subcommand in ("init", "restore") or words[:2] in _CREATING
     context.obj = MemberFolder(work_as_owner(dir, is_named=is_named, is_new=is_new))
 
 

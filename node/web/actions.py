@@ -19,6 +19,7 @@ from starlette.responses import RedirectResponse, Response
 from node.api import InvalidArgument, Member, Question
 from node.api.data_results import Excluded, Removed, exclusion_summary
 from node.api.joining import Invited
+from node.api.network import Vote
 from node.api.oversight.purging import summary
 from node.app.operations.table import OPERATIONS, form_actions
 from node.base.errors import EXPLAINED
@@ -144,6 +145,8 @@ class Actions:
             logged["transaction"] = outcome.id
             remarks += _unread_notes(request, outcome)
             back = back.replace("{id}", outcome.id)
+        if isinstance(outcome, Vote):
+            remarks += outcome.outcome.notes
         if isinstance(outcome, Excluded):
             results = {arguments["name"]: outcome, **outcome.also}
             remarks[:0] = [exclusion_summary(name, result) for name, result in results.items()]

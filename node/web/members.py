@@ -16,7 +16,7 @@ async def members(member: Member, request: Request) -> PageData:
     """The page `/members`."""
     network, status = await asyncio.gather(member.network.members(), member.status())
     waiting = await applicants(member, network) if may(request, "network.admit") else []
-    facts = {"network": network, "org": status["org"], "applicants": waiting}
+    facts = {"network": network, "org": status["org"], "applicants": waiting, "roster": status.get("roster")}
     return PageData("members.html", "Members", facts)
 
 

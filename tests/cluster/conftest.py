@@ -21,7 +21,7 @@ from typer.testing import CliRunner
 
 from node.app.practice.processes import LOG, ProcessCluster
 from node.base.errors import EXPLAINED
-from node.base.types import CertifiedBlock, Digest
+from node.base.types import CertifiedBlock, Digest, OrgId
 from node.cli.main import lepton as application
 from node.edge.rpc import OperatorError
 from node.edge.storage import SqliteReader
@@ -39,6 +39,19 @@ WAIT_S_MAX = 150.0
 
 class Site(ProcessCluster):
     """A local network of daemons, watched closely: through their sockets, their folders, their processes."""
+
+    def launch_command(self, org: str, words: Sequence[str], log: Path, enter: Sequence[str] = ()) -> None:
+        """Start a `lepton` command that continues as the member's daemon. `enter` are words to put before it."""
+        with log.open("ab") as output:
+            self._processes[OrgId(org)] = subprocess.Popen(
+                [*enter, sys.executable, "-P", "-m", "node.cli", *words],
+                cwd=self.root,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+                env={"OMP_NUM_THREADS": "1", **os.environ},
+            )
 
     async def ask(self, org: str) -> dict[str, Any] | None:
         """The status of one daemon, None while it does not answer."""
@@ -168,7 +181,7 @@ def wait_for(condition: Callable[[], T], what: str, timeout_s: float = WAIT_S_MA
 def assert_clean(logs: Mapping[str, str]) -> None:
     """No daemon met an error that it did not expect."""
     for org, text in logs.items():
-        for sign in ("Traceback", "Task exception", "never awaited", '"level": "error"', "AssertionError"):
+        for sign in ("Traceback", "Task exception", "never awaited", '"level": "error"', "[error ", "AssertionError"):
             at = text.find(sign)
             assert at < 0, f"the daemon of {org} logged:\n{text[max(0, at - 500) : at + 3_000]}"
 

@@ -1,11 +1,24 @@
 """Joining with real daemons and commands: by an invite, by handing in a card, and after a member was cut off."""
 
+import asyncio
+import os
+import pty
+import select
+import subprocess
+import sys
+import termios
+
+import psutil
 import pytest
 
 from node.edge.storage import write_atomically
 from node.edge.transport import free_port
+from tests.tools.previous_release import PREVIOUS
 
 pytestmark = pytest.mark.tier("release")
+
+LOCAL_FLAGS = 3
+"""Their index in a terminal's attributes."""
 
 
 @pytest.mark.timeout(240)
@@ -77,6 +90,75 @@ async def test_an_organisation_founds_a_network_alone_and_another_joins_it(tmp_p
         tools.assert_clean(site.logs())
     finally:
         site.stop()
+
+
+def test_found_asks_for_what_is_missing_and_for_the_passphrase_only_at_first(tmp_path, tools):
+    terminal, device = pty.openpty()
+    # Opening the device in a new session makes it the controlling terminal, on which passwords are read.
+    words = ["sh", "-c", f'exec "$@" <>{os.ttyname(device)} >&0 2>&0', "sh", sys.executable, "-P", "-m", "node.cli"]
+    command = subprocess.Popen(
+        [*words, "--dir", tmp_path / "north", "network", "found", "--run"], start_new_session=True
+    )
+    answers = [
+        (b"network's name", b"trio"),
+        (b"organisation's name", b"north"),
+        (b"HOST:PORT", b""),
+        (b"New key passphrase", b"several words"),
+        (b"Repeat", b"several words"),
+        (b"running", b""),
+    ]
+    screen = b""
+    try:
+        for prompt, answer in answers:
+            while prompt not in screen:
+                assert select.select([terminal], [], [], 60)[0], screen
+                screen += os.read(terminal, 4_096)
+            if answer == b"several words":
+                # Turning the echo off discards what was typed before.
+                tools.wait_for(lambda: not termios.tcgetattr(terminal)[LOCAL_FLAGS] & termios.ECHO, "a hidden prompt")
+            os.write(terminal, answer + b"\n")
+        status = tools.lepton_json("--dir", tmp_path / "north", "status")
+        daemon = psutil.Process(command.pid)
+        visible = " ".join([*daemon.cmdline(), *daemon.environ().values()])
+    finally:
+        command.terminate()
+        command.wait()
+        os.close(terminal)
+        os.close(device)
+
+    assert (status["org"], status["network"], status["pid"]) == ("north", "trio", command.pid)
+    assert "several words" not in visible
+    assert b"several words" not in screen
+
+
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("old", ["north", "south"], ids=["old inviter", "old applicant"])
+def test_previous_release_invites_and_applies(tmp_path, tools, old):
+    if why := PREVIOUS.why_unavailable():
+        pytest.skip(why)
+    code = {old: {"PYTHONPATH": str(PREVIOUS.extract(tmp_path / "previous", "node"))}}
+    site = tools.Site(tmp_path, ["north", "south"])
+    write_atomically(tmp_path / "passphrase", b"secret\n", mode=0o600)
+
+    def lepton(org, *words):
+        command = [sys.executable, "-P", "-m", "node.cli", "--dir", site.folder(org), *words]
+        return subprocess.check_output(command, env={**os.environ, **code.get(org, {})}, text=True)
+
+    for org in site.orgs:
+        lepton(org, "init", "--org", org, "--passphrase-file", tmp_path / "passphrase")
+    lepton("north", "network", "found", "--name", "duo")
+    try:
+        site.launch("north", code.get("north"))
+        asyncio.run(site.linked("north"))
+        lepton("south", "network", "join", lepton("north", "network", "invite"))
+        site.launch("south", code.get("south"))
+        lepton("north", "network", "admit", "south")
+        statuses = asyncio.run(site.until(lambda all_: all(one["votes"] for one in all_.values()), "two voters", 120))
+    finally:
+        site.stop()
+
+    assert statuses[old]["version"] == PREVIOUS.version
+    tools.assert_clean(site.logs())
 
 
 def nearby(tools, code):

@@ -141,7 +141,10 @@ def test_network(tmp_path, tools):
         site.stop()
 
     assert {len(status["peers"]) for status in statuses.values()} == {3}
-    tools.assert_clean(site.logs())
+    assert len({status["roster"]["code"] for status in statuses.values()}) == 1
+    logs = {org: (tmp_path / f"{org}.log").read_text() for org in site.orgs}
+    tools.assert_clean(logs)
+    assert "Waiting for admission" in logs["east"]
 
 
 def test_a_practice_network_takes_a_file_or_folder_for_each_member(tmp_path, tools):

@@ -82,6 +82,22 @@ class Auditor(Capability):
                 await writing
             await asyncio.to_thread(partial(self._trail.record, "outcome", actor=None, attempt=attempt, **result))
 
+    async def submit_together(
+        self, contract: str, method: str, payloads: Sequence[bytes], send: Callable[[], Awaitable[list[Outcome]]]
+    ) -> list[Outcome]:
+        """Like `submit`, for several transactions that `send` sends at once. None of them may be a withdrawal."""
+        if ACTOR.get() is None:
+            return await send()
+        attempts = [secrets.token_hex(8) for _ in payloads]
+        for attempt, payload in zip(attempts, payloads, strict=True):
+            event, fields = self._facts.call(contract, method, payload)
+            await self._require(event, attempt=attempt, **fields)
+        outcomes = await send()
+        for attempt, outcome in zip(attempts, outcomes, strict=True):
+            result: dict[str, Any] = {"result": _result(outcome), "transaction": outcome.transaction or None}
+            await asyncio.to_thread(partial(self._trail.record, "outcome", actor=None, attempt=attempt, **result))
+        return outcomes
+
     async def on_batch(self, calls: Sequence[tuple[str, str, bytes]]) -> None:
         """Call before sending many transactions at once, which are only counted. Raises `OperatorRefusal`."""
         await self._require("transactions-sent", calls=Counter(f"{name}.{method}" for name, method, _ in calls))

@@ -45,6 +45,7 @@ from node.base.sandbox.sandbox import sandbox_failure
 from node.base.types import Card, Digest, Height, OrgId, Signature
 from node.core.consensus import DateConfirmed
 from node.edge.rpc import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
+from node.edge.rpc.calls import VOTES_WAIT_S
 from node.edge.rpc.compute_shapes import LeaseLoad
 from node.edge.rpc.inbox_shapes import InboxEntry
 from node.edge.rpc.purge_shapes import Purge
@@ -247,6 +248,11 @@ class Backend:
     async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:
         """Sign and send transactions without waiting for a block. Raises `OperatorRefusal` if none can be signed."""
         return await self._gate.submit_many(calls)
+
+    async def support_together(self, payloads: list[bytes]) -> list[dict[str, Any]]:
+        """Vote for several motions in one block. No vote is consent, so none needs the gate."""
+        outcomes = await self._gate.transactions.support_together(payloads, VOTES_WAIT_S)
+        return [{**asdict(outcome), "transaction": outcome.id} for outcome in outcomes]
 
     def card(self) -> bytes:
         """Return this organisation's latest card on the ledger, encoded; empty before admission."""

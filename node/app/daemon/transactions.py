@@ -1,6 +1,7 @@
 """Sends a call as a transaction, and reports its outcome to the operator and the log."""
 
 import asyncio
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -14,6 +15,7 @@ from node.base.types import Digest
 from node.edge.rpc import OperatorRefusal, Outcome
 from node.engine.loop import Engine, SubmissionRefused
 from node.engine.submitter import Submitter
+from node.ledger.contracts import membership
 from node.ledger.messages import refusal_message
 
 log = structlog.get_logger()
@@ -38,6 +40,25 @@ class Transactions:
         """Like `Submitter.submit_many`, for a person."""
         await self.auditor.on_batch(calls)
         return await self.submitter.submit_many(calls)
+
+    async def support_together(self, payloads: Sequence[bytes], wait_s: float) -> list[Outcome]:
+        """Send votes for motions in one batch, so that they get into the same block, and wait for it."""
+        calls = [(membership.NAME, "support", payload) for payload in payloads]
+        send = partial(self._send_together, calls, wait_s)
+        return await self.auditor.submit_together(membership.NAME, "support", payloads, send)
+
+    async def _send_together(self, calls: Sequence[tuple[str, str, bytes]], wait_s: float) -> list[Outcome]:
+        try:
+            results = await self.submitter.submit_many(calls)
+        except SubmissionRefused as refused:
+            raise OperatorRefusal(f"{refused} ({refused.code})") from refused
+        deadline_s = time.monotonic() + wait_s
+        outcomes = []
+        for call, result in zip(calls, results, strict=True):
+            if isinstance(result, SubmissionRefused):
+                raise OperatorRefusal(f"{result} ({result.code})") from result
+            outcomes.append(await self.wait(result, *call, deadline_s - time.monotonic()))
+        return outcomes
 
     async def _send(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
         try:

@@ -1,5 +1,6 @@
 """`lepton init`, `card` and `run`: set up and run a member."""
 
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -7,7 +8,7 @@ import typer
 
 from node.app.daemon.reaper import fork_if_init
 from node.app.folder.certificate_term import TLS_DAYS
-from node.app.folder.creation import create_member, member_passphrase
+from node.app.folder.creation import LOOPBACK, create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.base.collector import permanent_imports
 from node.cli.basics import Json, print_json, print_table, print_text
@@ -32,7 +33,7 @@ def init(
     ],
     listen: Annotated[
         str, typer.Option(help="The host:port to listen on. Port 0 picks a free port and saves it.")
-    ] = "127.0.0.1:0",
+    ] = LOOPBACK,
     address: Annotated[
         list[str] | None,
         typer.Option(help="The host:port that peers connect to, if it differs from --listen. Repeatable."),
@@ -87,6 +88,7 @@ def card(context: typer.Context, json: Json = False) -> None:
 def run(
     context: typer.Context,
     log_json: Annotated[bool, typer.Option("--log-json", help="Log one JSON object per line.")] = False,
+    passphrase_fd: Annotated[int | None, typer.Option(min=0, hidden=True)] = None,
 ) -> None:
     """Run this member's daemon until Ctrl-C or SIGTERM.
 
@@ -107,11 +109,18 @@ def run(
         from node.web.notifications.notifier import Notifier
 
         services.append(Notifier)
+    prompt = prompt_passphrase if passphrase_fd is None else partial(_read_passphrase, passphrase_fd)
     run_daemon(
         root,
         settings,
-        lambda: member_passphrase(root, settings, prompt_passphrase),
+        lambda: member_passphrase(root, settings, prompt),
         services,
         self_check=SelfCheck,
         log_json=log_json,
     )
+
+
+def _read_passphrase(descriptor: int) -> str:
+    """From the pipe in which `network found --run` or `network join --run` passes on what the user has typed."""
+    with open(descriptor, "rb") as pipe:
+        return pipe.read().decode()

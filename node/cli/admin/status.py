@@ -41,6 +41,11 @@ def status(context: typer.Context, json: Json = False) -> None:
         return
     report, waiting = call_daemon(context.obj, _status_and_waiting_rows)
     daemon = daemon_info(dict(report))
+    if daemon.admission is not None:
+        # The ledger and the peers say nothing yet: the members refuse this organisation's connections.
+        rows = [("admission", daemon.admission), *finding_rows(report), _daemon_row(report)]
+        print_table(f"{report['org']} and network {report['network']}", ["", ""], rows)
+        return
     rows = [*_status_rows(report, daemon), *finding_rows(report), *waiting]
     print_table(f"{report['org']} in network {report['network']}", ["", ""], rows)
     if daemon.peers:
@@ -66,7 +71,9 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         ("protocol", f"version {status['protocol']}"),
     ]
     consensus = daemon.agreement
-    if consensus is not None and daemon.silent_because is not None and consensus.height <= status["height"]:
+    if daemon.download is not None:
+        rows.append(("catching up", daemon.download))
+    elif consensus is not None and daemon.silent_because is not None and consensus.height <= status["height"]:
         # The members of an earlier height may not be today's.
         rows.append(("consensus", "catching up"))
     elif consensus is not None:
@@ -119,14 +126,16 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         rows.append(("not voting", daemon.unfit_because))
     if daemon.halt_at is not None:
         rows.append(("halt height", f"{daemon.halt_at:,}"))
+    rows.append(_daemon_row(status))
+    return rows
+
+
+def _daemon_row(status: Status) -> tuple[str, str]:
     usage = (
         f"{status['memory_mb']:.0f} MB, {status['open_files']} open files, "
         f"{status['tasks']} tasks, {status['calls']} calls"
     )
-    rows.append(
-        ("daemon", f"version {status['version']}, pid {status['pid']}, up {status['uptime_s']:,.0f} s; {usage}")
-    )
-    return rows
+    return "daemon", f"version {status['version']}, pid {status['pid']}, up {status['uptime_s']:,.0f} s; {usage}"
 
 
 def _print_peers(daemon: DaemonInfo) -> None:

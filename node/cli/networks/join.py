@@ -2,6 +2,7 @@
 
 import asyncio
 import shlex
+import time
 from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
@@ -10,14 +11,26 @@ from typing import Annotated
 import typer
 
 from node.api import Member
-from node.api.joining import DISCOVERY_S
+from node.api.joining import DISCOVERY_S, Joined, is_on_this_machine, loopback_error
+from node.app.folder.endpoints import endpoints_for
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, read_settings
-from node.app.formats.invites import DAYS_MAX, code_of
+from node.app.formats.invites import DAYS_MAX, code_of, parse_invite
 from node.base.codec import encode
 from node.base.types import Card
 from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member
+from node.cli.networks.newcomer import (
+    Address,
+    JoinListen,
+    Listen,
+    Newcomer,
+    Org,
+    PassphraseFile,
+    Run,
+    ask,
+    ask_for_address,
+)
 from node.edge.storage import read_card, readable_card
 from node.edge.transport import Router, show_card
 
@@ -49,7 +62,7 @@ def invite(
 
 def join(
     context: typer.Context,
-    invite: Annotated[str, typer.Argument(help="The output of `lepton network invite`.")],
+    invite: Annotated[str | None, typer.Argument(help="The output of `lepton network invite`.")] = None,
     proxy: Annotated[
         str | None, typer.Option(help="Connect through this HTTP proxy, as http://HOST:PORT. Saved in node.toml.")
     ] = None,
@@ -59,27 +72,62 @@ def join(
     no_proxy: Annotated[
         list[str] | None, typer.Option(help="A domain, IP address or CIDR range to reach directly. Repeatable.")
     ] = None,
+    outbound_only: Annotated[
+        bool, typer.Option("--outbound-only", help="Accept no connections and publish no address, as behind NAT.")
+    ] = False,
+    run: Run = False,
+    org: Org = None,
+    address: Address = None,
+    listen: Listen = None,
+    join_listen: JoinListen = None,
+    passphrase_file: PassphraseFile = None,
     json: Json = False,
 ) -> None:
     """Apply to join a network with an invite.
 
-    Installs the network's genesis file and sends your card (public keys and addresses) to the inviting member. You
-    become a member once the members vote to admit you.
+    If the folder has no member yet, this creates one, and asks for what the options leave out. It installs the
+    network's genesis file, and sends your card (public keys and addresses) to the inviting member. You become a member
+    once the members vote to admit you. Until then, you can repeat it with another invite or address.
 
-    Example: lepton network join lepton-Uk1v...
+    A member that finds no peer after a long absence or a restore also runs it, to learn the current members.
+
+    Example: lepton network join lepton-Uk1v... --org east --address east.example --run
     """
+    line = ask("Invite", "INVITE") if invite is None else invite
+    parsed = parse_invite(line, time.time_ns() // 1_000_000)
+    newcomer = Newcomer(context.obj.dir, org, join_listen, passphrase_file)
+    newcomer.ask_for_name()
+    if not (newcomer.exists or address or listen or outbound_only or is_on_this_machine(parsed)):
+        address = [] if proxy else ask_for_address("if it accepts no connections")
+        if address is None:
+            raise loopback_error(parsed)
+        outbound_only = not address
+    newcomer.prepare(endpoints_for(address or (), listen, outbound_only=outbound_only))
     joined = call_member(
         context.obj,
         lambda member: member.network.join(
-            invite, proxy=proxy, no_proxy=no_proxy or (), proxy_credentials_file=proxy_credentials_file
+            line, proxy=proxy, no_proxy=no_proxy or (), proxy_credentials_file=proxy_credentials_file
         ),
     )
     if json:
         print_json(asdict(joined))
-        return
-    print_text(f"Applied to join network {sanitize(joined.network, keep_newlines=False)}, chain {joined.chain}.")
-    print_text(f"Give the members your verification code, for example by phone: {joined.own_code}")
-    print_text(f"Start the daemon, which joins once they admit you: lepton --dir {context.obj.dir} run")
+    else:
+        _print_joined(joined, None if run else newcomer.root)
+    if run:
+        newcomer.run_daemon()
+
+
+def _print_joined(joined: Joined, to_start: Path | None) -> None:
+    network = f"network {sanitize(joined.network, keep_newlines=False)}, chain {joined.chain}"
+    if joined.is_member:
+        print_text(f"Stored the current members of {network}. You are one of them, so no vote is needed.")
+        next_step = "Unless it is running, start the daemon, which downloads the ledger"
+    else:
+        print_text(f"Applied to join {network}.")
+        print_text(f"Give the members your verification code, for example by phone: {joined.own_code}")
+        next_step = "Start the daemon, which joins once they admit you"
+    if to_start is not None:
+        print_text(f"{next_step}: lepton --dir {to_start} run")
 
 
 def discover(

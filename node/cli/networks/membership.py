@@ -9,11 +9,12 @@ import typer
 
 from node.api import Member, NotAccepted
 from node.api.network import Vote
-from node.api.shapes import Membership, Motion
+from node.api.shapes import Membership, Motion, Roster, Status
 from node.app.folder.settings import Folder
+from node.app.text.units import counted
 from node.base.messages import Message
 from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_note, print_table, print_text
-from node.cli.common import call_member, publish, report
+from node.cli.common import call_member, outcome_json, publish, report
 from node.cli.networks.join import send_card
 from node.edge.storage import read_card, readable_card
 from node.ledger import protocol
@@ -71,17 +72,18 @@ def apply(
 
 def admit(
     context: typer.Context,
-    card: Annotated[Path, typer.Argument(help="An applicant's name, or a card file.")],
+    card: Annotated[list[Path], typer.Argument(help="One or more applicants' names, or card files.")],
     json: Json = False,
 ) -> None:
-    """Vote to admit an organisation.
+    """Vote to admit organisations.
 
-    First verify its code or organisation key over another channel, such as a phone call. A motion passes when more than
-    two thirds of the members vote for it.
+    First verify each one's code or organisation key over another channel, such as a phone call. A motion passes when
+    more than two thirds of the members vote for it. Name all applicants in one command, so that none of them has to
+    vote on the others. This member dials their addresses, and reports whether they answer.
 
-    Example: lepton network admit south
+    Example: lepton network admit east west south
     """
-    _vote(context, lambda member: member.network.admit(card), as_json=json)
+    _vote_together(context, lambda member: member.network.admit_all(card), as_json=json)
 
 
 def suspend(context: typer.Context, org: Organisation, json: Json = False) -> None:
@@ -195,14 +197,20 @@ def upgrade(
         print_text(f"The network already uses protocol version {version}. No vote is needed.")
 
 
-def support(context: typer.Context, motion: MotionId, json: Json = False) -> None:
-    """Vote for an open motion.
+def support(
+    context: typer.Context,
+    motion: Annotated[
+        list[str], typer.Argument(help="One or more motions' ids or their prefixes, from `lepton network motions`.")
+    ],
+    json: Json = False,
+) -> None:
+    """Vote for open motions.
 
-    Review it first with `lepton network motions --json`.
+    Review them first with `lepton network motions --json`.
 
     Example: lepton network support 4f0c
     """
-    _vote(context, lambda member: member.network.support(motion), as_json=json)
+    _vote_together(context, lambda member: member.network.support_all(motion), as_json=json)
 
 
 def withdraw(context: typer.Context, motion: MotionId, json: Json = False) -> None:
@@ -236,14 +244,21 @@ def leave(
 def members(context: typer.Context, json: Json = False) -> None:
     """List the members and their keys.
 
-    Also shows open motions, pending changes and members that signed conflicting messages.
+    Also shows open motions, pending changes, members that signed conflicting messages, and the roster's code. Members
+    that have the same code have the same genesis file, and the same names and organisation keys on their ledgers.
 
     Example: lepton network members
     """
-    membership = call_member(context.obj, lambda member: member.network.members())
+
+    async def read(member: Member) -> tuple[Membership, Status]:
+        return await member.network.members(), await member.status()
+
+    membership, status = call_member(context.obj, read)
     if json:
-        print_json(membership)
+        print_json({**membership, "roster": status.get("roster")})
         return
+    if waiting := status.get("admission") or status.get("download"):
+        print_note(f"{waiting} This list may be out of date.")
     rows = [
         (
             m["org"],
@@ -270,6 +285,8 @@ def members(context: typer.Context, json: Json = False) -> None:
         ]
         columns = ["organisation", "signed", "height / round", "reported by", "time"]
         print_table("Members that signed conflicting messages", columns, faults)
+    if (roster := status.get("roster")) is not None:
+        _print_roster(roster)
 
 
 def contact(
@@ -332,6 +349,47 @@ def _vote(
 ) -> None:
     """Cast a vote and print the tally, or `passed` if this vote decided the motion."""
     _print_vote(call_member(context.obj, vote, json=as_json), as_json=as_json, passed=passed)
+
+
+def _vote_together(context: typer.Context, cast: Callable[[Member], Awaitable[list[Vote]]], *, as_json: bool) -> None:
+    """Cast one or more votes, and print the roster if they have changed it."""
+
+    async def cast_and_compare(member: Member) -> tuple[list[Vote], Roster | None]:
+        before = (await member.status()).get("roster")
+        votes = await cast(member)
+        after = (await member.status()).get("roster")
+        return votes, None if after == before else after
+
+    votes, roster = call_member(context.obj, cast_and_compare, json=as_json)
+    if len(votes) == 1:
+        _print_vote(votes[0], as_json=as_json, passed=PASSED)
+    elif as_json:
+        print_json([outcome_json(vote.outcome) for vote in votes])
+    else:
+        _print_votes(votes)
+    if roster is not None and not as_json:
+        _print_roster(roster)
+
+
+def _print_votes(votes: list[Vote]) -> None:
+    for vote in votes:
+        for note in vote.outcome.notes:
+            print_note(note)
+    pending = [vote.motion for vote in votes if vote.motion is not None]
+    if passed := len(votes) - len(pending):
+        print_text(f"{counted(passed, 'motion')} passed.")
+    for motion in pending:
+        tally = f"It has {motion['counted']} of {motion['needed']} votes."
+        print_text(f"Voted for motion {motion['id'][:12]}: {_describe_motion(motion)}. {tally}")
+    if pending:
+        ids = " ".join(motion["id"][:12] for motion in pending)
+        print_text(f"Other members vote with: lepton network support {ids}")
+
+
+def _print_roster(roster: Roster) -> None:
+    print_text(f"Roster: {', '.join(roster['orgs'])}")
+    print_text(f"Roster code: {roster['code']}")
+    print_text("Compare both with the other members, for example by phone. They see them with: lepton network members")
 
 
 def _print_vote(vote: Vote, *, as_json: bool, passed: str) -> None:

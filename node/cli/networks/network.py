@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from node.app.folder.creation import draft_network, install_network, keep_peers, sign_network
+from node.app.folder.endpoints import endpoints_for
 from node.app.folder.settings import Folder
 from node.app.text.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
 from node.app.text.units import counted
@@ -16,6 +17,17 @@ from node.base.types import Parameters, chain_id, predecessor_of
 from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member, prompt_passphrase
 from node.cli.networks import join, membership, refound
+from node.cli.networks.newcomer import (
+    Address,
+    JoinListen,
+    Listen,
+    Newcomer,
+    Org,
+    PassphraseFile,
+    Run,
+    ask,
+    ask_for_address,
+)
 from node.edge.storage import GenesisDraft, read_genesis_draft, readable_card
 from node.edge.storage.genesis import readable_predecessor
 
@@ -26,7 +38,7 @@ GenesisFile = Annotated[Path, typer.Argument(help="The network's genesis file.")
 
 def found(
     context: typer.Context,
-    name: Annotated[str, typer.Option(help="The network's name.")],
+    name: Annotated[str | None, typer.Option(help="The network's name.")] = None,
     cards: Annotated[
         list[Path] | None,
         typer.Argument(help="For a joint founding, the card files of all founders, including your own."),
@@ -39,28 +51,62 @@ def found(
     heartbeat_ms: Annotated[
         int, typer.Option(min=1_000, max=INTEGER_MAX, help="The interval between empty blocks when idle.")
     ] = Parameters().heartbeat_ms,
+    run: Run = False,
+    org: Org = None,
+    address: Address = None,
+    listen: Listen = None,
+    join_listen: JoinListen = None,
+    passphrase_file: PassphraseFile = None,
 ) -> None:
     """Found a new network.
 
-    By default you are its only member, and you add others with `lepton network invite`. To found it jointly, list every
-    founder's card. That writes a genesis file for all of them to sign and install.
+    If the folder has no member yet, this creates one, and asks for what the options leave out. By default you are the
+    network's only member, and you add others with `lepton network invite`. To found it jointly, list every founder's
+    card. That writes a genesis file for all of them to sign and install.
 
-    Example: lepton network found --name trio
+    Example: lepton network found --name trio --org north --address north.example --run
 
     Example: lepton network found --name duo north.json east.json --out duo.json
     """
     parameters = Parameters(
         round_timeout_ms=round_timeout_ms, heartbeat_ms=heartbeat_ms, cel_version=installed_cel_version()
     )
-    if not cards:
-        if out is not None:
-            raise CommandError("--out is only for a joint founding: list the card files of all founders, or omit it")
-        chain = call_member(context.obj, lambda member: member.network.found(name, parameters=parameters))
-        print_text(f"Founded network {name}, chain {chain.hex()}.")
-        print_text(f"Start the daemon: lepton --dir {context.obj.dir} run")
-        print_text(f"Then invite others: lepton --dir {context.obj.dir} network invite")
-        _warn_if_fragile(1)
+    name = ask("The network's name", "--name") if name is None else name
+    newcomer = Newcomer(context.obj.dir, org, join_listen, passphrase_file)
+    if cards:
+        if run or any((org, address, listen, join_listen, passphrase_file)):
+            raise CommandError("for a joint founding, each founder first creates its member and card with lepton init")
+        _found_jointly(context, name, cards, out, parameters)
         return
+    if out is not None:
+        raise CommandError("--out is only for a joint founding: list the card files of all founders, or omit it")
+    if Folder(newcomer.root).genesis.exists():
+        # Before any option changes the member.
+        raise CommandError(
+            f"{newcomer.root} already belongs to a network; use another folder for another network. To start its "
+            f"daemon, run: lepton --dir {newcomer.root} run"
+        )
+    newcomer.ask_for_name()
+    if not (newcomer.exists or address or listen):
+        address = ask_for_address("for a rehearsal on this machine")
+    newcomer.prepare(endpoints_for(address or (), listen, outbound_only=False))
+    chain = call_member(
+        context.obj, lambda member: member.network.found(name, parameters=parameters), passphrase=newcomer.passphrase
+    )
+    print_text(f"Founded network {name}, chain {chain.hex()}.")
+    if run:
+        print_text(f"To invite others, run in another terminal: lepton --dir {newcomer.root} network invite")
+    else:
+        print_text(f"Start the daemon: lepton --dir {newcomer.root} run")
+        print_text(f"Then invite others: lepton --dir {newcomer.root} network invite")
+    _warn_if_fragile(1)
+    if run:
+        newcomer.run_daemon()
+
+
+def _found_jointly(
+    context: typer.Context, name: str, cards: list[Path], out: Path | None, parameters: Parameters
+) -> None:
     if out is None:
         raise CommandError("a joint founding needs --out FILE, the genesis file for the founders to sign")
     draft_network(name, cards, out, parameters)

@@ -26,6 +26,7 @@ def show_status(member: MemberFolder, *, as_json: bool) -> None:
     connected = [peer["org"] for peer in status["peers"] if peer["connected"]]
     rows = [
         ("server", f"{member.remote}, version {status['version']}"),
+        ("admission", status.get("admission") or status.get("download")),
         ("height", f"{status['height']:,}" + (" (halted)" if status["halted"] else "")),
         ("protocol", f"version {status['protocol']}"),
         ("peers", some_of([*sorted(offline), *connected])),

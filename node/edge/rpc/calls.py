@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from node.edge.rpc.compute_shapes import LeaseLoad
 from node.edge.rpc.data_shapes import Arrival
-from node.edge.rpc.declaration import call
+from node.edge.rpc.declaration import CALL_TIMEOUT_S, call
 from node.edge.rpc.inbox_shapes import InboxEntry
 from node.edge.rpc.purge_shapes import Purge
 from node.edge.rpc.types import Outcome
@@ -19,6 +19,7 @@ SANDBOX_TIMEOUT_S = 30.0
 DEVICES_TIMEOUT_S = 600.0
 PRESENT_TIMEOUT_S = 150.0
 FETCH_TIMEOUT_S = 90.0
+VOTES_WAIT_S = 60.0
 PURGE_TIMEOUT_S = 3_600.0
 RESTORE_TIMEOUT_S = 3_600.0
 """Allows for a large model over a slow link. The call fails at once if no member has the model."""
@@ -100,6 +101,11 @@ class Calls(Protocol):
     @call()
     async def lease_loads(self) -> dict[str, LeaseLoad]:
         """Ask the providers what this member's leases use now. A lease is missing if its provider doesn't answer."""
+        ...
+
+    @call(VOTES_WAIT_S + CALL_TIMEOUT_S)
+    async def support_together(self, payloads: list[bytes]) -> list[dict[str, Any]]:
+        """Vote for several motions in one block. Returns the fields of each `Outcome`, with a hexadecimal id."""
         ...
 
     @call()

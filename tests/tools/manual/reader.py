@@ -5,7 +5,7 @@
   the line made; further lines get the real one.
 - ```` ```console run ```` has commands after `$ `, each followed by its output, which `transcript` compares.
 
-`lepton … run` goes on in the background.
+`lepton … run` and `lepton … --run` go on in the background.
 """
 
 import asyncio
@@ -14,15 +14,19 @@ import re
 import shlex
 import subprocess
 import sys
+import time
+from contextlib import suppress
 from pathlib import Path
 
 from node.app.admin.daemon_status import daemon_info
 from node.edge.rpc import DaemonUnreachable, OperatorClient
+from node.edge.rpc.shapes import Status
 from tests.tools.manual.transcript import Transcript
 
 BLOCK = re.compile(r"^```(\w+) (?:run|file=(\S+))\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 STARTS = re.compile(r"lepton --dir (\S+) run(?: > \S+ 2>&1 &)?$")
-LOOP = re.compile(r"for (\w+) in ([^;]+); do (lepton [^;]+); done$")
+CONTINUES = re.compile(r"(lepton --dir (\S+) .* --run) > (\S+) 2>&1 &$")
+LOOP = re.compile(r"for (\w+) in ([^;]+); do (lepton [^;]+?);? done$")
 NAMED = re.compile(r"#.*\bid ([0-9a-f]{4})\b")
 MOTION = re.compile(r"network support ([0-9a-f]{12,64})")
 MADE = re.compile(r"transaction ([0-9a-f]{12,64})")
@@ -90,6 +94,9 @@ class Reader:
             self._started.append(started[1])
             return ""
         asyncio.run(self._until_linked())
+        if continuing := CONTINUES.match(command):
+            self._continue_as_daemon(*continuing.groups())
+            return ""
         is_plain = command.startswith("lepton ") and not re.search(r"\$\(| > ", command)
         done = subprocess.run(
             [sys.executable, "-P", "-m", "node.cli", *shlex.split(command)[1:]]
@@ -107,6 +114,16 @@ class Reader:
         assert done.returncode == 0, f"{command}\n{done.stdout}"
         self.outputs.append((command, done.stdout))
         return done.stdout
+
+    def _continue_as_daemon(self, command: str, org: str, log: str) -> None:
+        """Start a command with `--run`, and wait until it answers as the daemon."""
+        expanded = subprocess.check_output(["bash", "-c", rf"printf '%s\n' {command}"], cwd=self._site.root, text=True)
+        self._site.launch_command(org, expanded.splitlines()[1:], self._site.root / log)
+        wait_s = time.monotonic() + WAIT_S_MAX
+        while not asyncio.run(_statuses([self._site.folder(org)])):
+            assert self._site.pid(org) is not None, f"{command}\n{(self._site.root / log).read_text()}"
+            assert time.monotonic() < wait_s, f"{command} has not started"
+            time.sleep(0.05)
 
     async def _until_linked(self) -> None:
         """A person waits until a daemon says that it is linked."""
@@ -127,15 +144,24 @@ class Reader:
 
 
 async def _states(folders: list[Path]) -> list[tuple[int, int]]:
-    """For each running daemon, its height and the number of members that it has reached, including itself."""
+    """For each running daemon that is admitted, its height and how many members it has reached, including itself."""
+    statuses = await _statuses(folders)
+    admitted = {org for status in statuses if status["roster"] for org in status["roster"]["orgs"]}
     states = []
+    for status in statuses:
+        if status["org"] in admitted:
+            daemon = daemon_info(dict(status))
+            reached = {peer.org for peer in daemon.peers if peer.connected} | {status["org"]}
+            members = daemon.agreement.members if daemon.agreement else ()
+            states.append((status["height"], len(reached & set(members))))
+    return states
+
+
+async def _statuses(folders: list[Path]) -> list[Status]:
+    """Those of the daemons that answer."""
+    statuses = []
     for folder in folders:
         async with OperatorClient(folder) as client:
-            try:
-                status = await client.status()
-            except DaemonUnreachable:
-                continue
-        daemon = daemon_info(dict(status))
-        reached = {peer.org for peer in daemon.peers if peer.connected} | {status["org"]}
-        states.append((status["height"], len(reached & set(daemon.agreement.members if daemon.agreement else ()))))
-    return states
+            with suppress(DaemonUnreachable):
+                statuses.append(await client.status())
+    return statuses

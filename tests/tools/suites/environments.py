@@ -72,7 +72,7 @@ def clouds() -> list[str]:
 
 def networks() -> list[str]:
     """Network and mount namespaces, which the tests reconfigure."""
-    _require("iproute2 tinyproxy-bin", "unshare", "nsenter", "ip", "tinyproxy")
+    _require("iproute2 nftables tinyproxy-bin", "unshare", "nsenter", "ip", "nft", "tinyproxy")
     _note_host_network()
     return [*_OWN_TEMPORARY_FOLDER, *_OWN_NETWORK, "--mount", *project()]
 

@@ -131,7 +131,7 @@ _SETUPS = (
     ),
     Setup(
         "networks",
-        "a proxy, a silent name server and slow links; needs user namespaces, iproute2 and tinyproxy-bin",
+        "NAT, a proxy, silent DNS and slow links; needs user namespaces, iproute2, nftables and tinyproxy-bin",
         owns=("tests/external/networks",),
         prepare=environments.networks,
         is_parallel=False,

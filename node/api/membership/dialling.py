@@ -1,0 +1,40 @@
+"""Tests whether an applicant's addresses answer. Only an operator's vote for it does that, never its application."""
+
+import asyncio
+from pathlib import Path
+
+from node.app.folder.proxy import read_proxy
+from node.app.folder.settings import read_settings
+from node.base.addresses import is_address
+from node.base.ports import LinkError
+from node.base.types import Card
+from node.edge.transport import Router
+from node.edge.transport.probe import presented_certificate
+
+ADDRESSES_MAX = 4
+DIAL_S = 3.0
+
+
+async def dial_applicant(root: Path, card: Card) -> list[str]:
+    """One sentence for each of the card's first addresses. Raises `SettingsError` for a wrong proxy setting."""
+    addresses = list(filter(is_address, card.body.addresses))[:ADDRESSES_MAX]
+    if not addresses:
+        return [f"{card.body.org} publishes no address, so it only dials out."]
+    router = Router(read_proxy(root, read_settings(root).network))
+    return await asyncio.gather(*(_dial(router, address, card) for address in addresses))
+
+
+async def _dial(router: Router, address: str, card: Card) -> str:
+    org = card.body.org
+    try:
+        # The name's lookup and the proxy have much longer limits of their own.
+        async with asyncio.timeout(2 * DIAL_S):
+            certificate = await presented_certificate(router, address, DIAL_S)
+    except (LinkError, TimeoutError) as error:
+        reason = str(error) or "timed out"
+        return (
+            f"{org} doesn't answer at {address}: {reason}. If its daemon runs, ask its operator to run lepton doctor."
+        )
+    if certificate != card.body.tls_certificate:
+        return f"Another server than {org} answers at {address}. Ask its operator to run lepton doctor."
+    return f"{org} answers at {address}."

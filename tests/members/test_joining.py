@@ -1,0 +1,193 @@
+"""A newcomer, or a member that returns, downloads the ledger from any current member."""
+
+import asyncio
+import shutil
+
+import pytest
+
+from node.app.folder.introduction import read_introduction
+from node.app.formats.invites import code_of
+from node.app.practice.processes import wipe
+from node.base.ports import LinkError
+from node.base.types import Parameters
+from node.engine.sync import Terms
+from node.testing.cluster import Cluster
+from tests.tools.invites import add_blocks, admit, apply, grow_to, inviting, leave, until_voting, voters
+
+QUICK_ROUNDS = Parameters(round_timeout_ms=300)
+
+
+def status(member):
+    return member.up.backend.status()
+
+
+def introduced(member):
+    stored = read_introduction(member.folder.root, member.up.chain)
+    return [card.body.org for card in stored.introduction.cards]
+
+
+async def test_newcomer_joins_after_the_founder_has_left_and_the_keys_were_rotated():
+    async with Cluster(["north"], parameters=QUICK_ROUNDS) as cluster:
+        await grow_to(cluster, "east", inviter="north")
+        await leave(cluster, "north")
+        east = cluster["east"]
+        # After three rotations, east no longer holds the certificate with which it was admitted.
+        for _ in range(3):
+            await east.client.keys.rotate(["node", "tls"], now=True)
+
+        async with inviting(cluster, "east") as invite:
+            await apply(cluster, "west", invite)
+        await admit(cluster, "west", by=["east"])
+        west = await cluster.restart("west")
+        await until_voting(cluster, "east", "west")
+
+        await add_blocks(west, 1)
+        assert voters(west) == ("east", "west")
+        assert status(west)["roster"] == status(east)["roster"]
+        assert status(west)["roster"]["orgs"] == ["east", "west"]
+
+
+@pytest.mark.parametrize("blocks_after_invite", [0, 6])
+async def test_newcomer_joins_pruned_members_by_a_snapshot(blocks_after_invite):
+    """The snapshot is older than the checkpoint in one case, and newer in the other."""
+    snapshots = Terms(every=5, behind_max=1_000, keep=1)
+    async with Cluster(["north"], network="memory", parameters=QUICK_ROUNDS, snapshots=snapshots) as cluster:
+        await grow_to(cluster, "east", inviter="north")
+        await leave(cluster, "north")
+        east = cluster["east"]
+        await add_blocks(east, 16 - east.height)
+        await cluster.until(lambda: east.up.store.chain.base() == 14)
+        async with inviting(cluster, "east") as invite:
+            await apply(cluster, "west", invite)
+        await admit(cluster, "west", by=["east"])
+        await add_blocks(east, blocks_after_invite)
+        newest = east.height // 5 * 5
+        await cluster.until(lambda: east.up.store.chain.base() == newest - 1)
+
+        west = await cluster.restart("west")
+        await until_voting(cluster, "east", "west")
+
+        assert west.up.store.chain.base() >= newest
+        assert west.up.engine.conduct("east") is None
+
+
+async def test_applicant_follows_the_votes_and_joins_although_its_inviter_vanishes():
+    async with Cluster(["north"], network="memory", parameters=QUICK_ROUNDS) as cluster:
+        await grow_to(cluster, "east", "south", "west", inviter="north")
+        async with inviting(cluster, "north") as invite:
+            joined = await apply(cluster, "fifth", invite)
+            fifth = await cluster.restart("fifth")
+            (vote,) = await cluster["north"].client.network.admit_all(["fifth"])
+            await cluster["east"].client.network.support(vote.motion["id"])
+            waiting = f"Waiting for admission: 2 of 3 votes. Your code is {joined.own_code}."
+            await cluster.until(lambda: status(fifth)["admission"] == waiting)
+            assert status(fifth)["roster"] is None
+        await cluster.kill("north")
+        await cluster.until(lambda: "The inviting member doesn't answer" in status(fifth)["admission"])
+
+        await cluster["west"].client.network.support(vote.motion["id"])
+        await until_voting(cluster, "east", "fifth")
+
+        assert (status(fifth)["admission"], status(fifth)["download"]) == (None, None)
+        assert joined.own_code == code_of(fifth.card.body.organisation_key)
+
+
+async def test_batch_is_decided_in_one_block_by_the_earlier_members():
+    newcomers = ["a", "b", "c"]
+    async with Cluster(["north", "south"], network="memory", parameters=QUICK_ROUNDS) as cluster:
+        async with inviting(cluster, "north") as invite:
+            for org in newcomers:
+                await apply(cluster, org, invite)
+                await cluster.restart(org)
+        opened = await cluster["north"].client.network.admit_all(newcomers)
+        await cluster.until(lambda: cluster["south"].height >= opened[0].outcome.height)
+
+        decided = await cluster["south"].client.network.support_all([vote.motion["id"][:12] for vote in opened])
+        await until_voting(cluster, "north", "south", *newcomers)
+
+        assert [(vote.motion["counted"], vote.motion["needed"]) for vote in opened] == [(1, 2)] * 3
+        assert [vote.motion for vote in decided] == [None] * 3
+        assert len({vote.outcome.height for vote in decided}) == 1
+        assert len({status(member)["roster"]["code"] for member in cluster.running}) == 1
+        trail = "".join(file.read_text() for file in cluster["south"].folder.audit.rglob("*") if file.is_file())
+        assert trail.count("voted-for-motion") == 3
+
+
+async def test_restored_member_that_knows_no_current_peer_returns_with_an_invite(tmp_path):
+    async with Cluster(["north"], network="memory", parameters=QUICK_ROUNDS) as cluster:
+        await grow_to(cluster, "east", inviter="north")
+        await cluster.kill("east")
+        east = cluster["east"]
+        shutil.copytree(east.folder.root, tmp_path / "backup", ignore=shutil.ignore_patterns("votes.log", "*.sock"))
+        await cluster.restart("east")
+        async with inviting(cluster, "north") as invite:
+            for org in ("south", "west", "fifth"):
+                await apply(cluster, org, invite)
+                await cluster.restart(org)
+        await admit(cluster, "south", "west", "fifth", by=["north", "east"])
+        await until_voting(cluster, "north", "east", "south", "west", "fifth")
+        await leave(cluster, "north")
+        await cluster.kill("east")
+        shutil.rmtree(east.folder.root)
+        shutil.copytree(tmp_path / "backup", east.folder.root)
+        await cluster.restart("east")
+        assert [peer["org"] for peer in status(east)["peers"]] == ["north"]
+
+        async with inviting(cluster, "west") as invite:
+            joined = await apply(cluster, "east", invite)
+        await cluster.until(
+            lambda: east.height >= cluster["west"].height and east.up.engine.replica.silence is not None
+        )
+
+        assert joined.is_member
+        assert cluster["west"].client.network.applicants() == []
+        assert voters(east) == ("east", "fifth", "south", "west")
+
+
+async def test_member_that_lost_its_ledger_needs_neither_founder_nor_invite():
+    async with Cluster(["north"], network="memory", parameters=QUICK_ROUNDS) as cluster:
+        await grow_to(cluster, "east", "west", inviter="north")
+        await leave(cluster, "north")
+        west = cluster["west"]
+        await cluster.until(lambda: introduced(west) == ["east", "west"])
+        await cluster.kill("west")
+        wipe(west.folder)
+
+        await cluster.restart("west")
+        await cluster.until(lambda: west.height >= cluster["east"].height)
+
+        assert voters(west) == ("east", "west")
+
+
+async def test_member_that_has_left_introduces_nobody():
+    async with Cluster(["north", "south"], network="memory", parameters=QUICK_ROUNDS) as cluster:
+        async with inviting(cluster, "north") as invite:
+            await cluster["north"].client.network.leave()
+            await cluster.until(lambda: "north" not in voters(cluster["north"]))
+
+            with pytest.raises(LinkError, match=r"not a member now.*ask another member"):
+                await apply(cluster, "east", invite)
+
+        assert not cluster["east"].folder.genesis.exists()
+
+
+async def test_application_makes_the_inviter_dial_nothing_until_its_operator_votes():
+    async with Cluster(["north"], network="memory") as cluster:
+        calls = []
+        east = cluster.create("east")
+        host, _, port = east.listen.rpartition(":")
+
+        def hang_up(reader, writer):
+            calls.append(writer)
+            writer.close()
+
+        async with await asyncio.start_server(hang_up, host, int(port)), inviting(cluster, "north") as invite:
+            await apply(cluster, "east", invite)
+            assert [entry["kind"] for entry in await cluster["north"].client.inbox()] == ["applicant"]
+            assert calls == []
+
+            vote = await cluster["north"].client.network.admit("east")
+
+        assert len(calls) == 1
+        (note,) = vote.outcome.notes
+        assert note.startswith(f"east doesn't answer at {east.listen}: the TLS handshake failed")
