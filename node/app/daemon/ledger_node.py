@@ -283,11 +283,11 @@ class LedgerNode(ABC):
         )
 
     def _assemble_joining(self, members: LedgerMembers) -> None:
-        connected = self.transport.connected
-        self._checkpoint_sync = CheckpointSync(self.engine, self.store.chain, self.fetcher, connected)
+        transport = self.transport
+        self._checkpoint_sync = CheckpointSync(self.engine, self.store.chain, self.fetcher, transport.connected)
         self._download = Download(self.org, members, self._checkpoint_sync, self._recheck)
         self.admission = Admission(
-            self.org, self._folder, self._keys, self._genesis.body, self.store, self._download, self._router, connected
+            self.org, self._folder, self._keys, self._genesis.body, self.store, self._download, self._router, transport
         )
         # Only now is it known whether the ledger's cards are recent enough to be pinned.
         self._recheck()

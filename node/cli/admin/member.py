@@ -88,7 +88,7 @@ def card(context: typer.Context, json: Json = False) -> None:
 def run(
     context: typer.Context,
     log_json: Annotated[bool, typer.Option("--log-json", help="Log one JSON object per line.")] = False,
-    passphrase_fd: Annotated[int | None, typer.Option(min=0, hidden=True)] = None,
+    passphrase_fd: Annotated[int | None, typer.Option(min=0, max=(1 << 31) - 1, hidden=True)] = None,
 ) -> None:
     """Run this member's daemon until Ctrl-C or SIGTERM.
 

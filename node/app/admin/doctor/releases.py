@@ -3,13 +3,13 @@
 A peer reports its own version. It is used for advice only, and is quoted only if it looks like a version.
 """
 
-import re
 from collections.abc import Iterable, Iterator
 
 from node.app.admin.daemon_status import PeerInfo
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.units import counted
+from node.app.text.versions import release_numbers
 from node.ledger.protocol import LATEST, RELEASES
 
 SECURITY_RELEASE = "0.7.0"
@@ -17,7 +17,6 @@ SECURITY_RELEASE = "0.7.0"
 PROTOCOL_RELEASE = RELEASES[LATEST]
 """The first release that supports the latest protocol version."""
 
-_VERSION = re.compile(r"([0-9]{1,6})\.([0-9]{1,6})\.([0-9]{1,6})(?:\+[0-9a-z.]{1,12})?")
 _INSTALL = "install a newer Lepton and restart the daemon"
 
 
@@ -122,15 +121,11 @@ def _older_than(peers: Iterable[PeerInfo], release: str) -> list[PeerInfo]:
 
 def _is_older(version: str, release: str) -> bool:
     """Whether `version` precedes `release`. Text that is not a version does."""
-    return _numbers(version) < _numbers(release)
-
-
-def _numbers(version: str) -> tuple[int, ...]:
-    match = _VERSION.fullmatch(version)
-    return () if match is None else tuple(map(int, match.groups()))
+    return release_numbers(version) < release_numbers(release)
 
 
 def _format_versions(peers: Iterable[PeerInfo]) -> str:
     return ", ".join(
-        f"{peer.org} {peer.software if _numbers(peer.software or '') else '(unrecognized version)'}" for peer in peers
+        f"{peer.org} {peer.software if release_numbers(peer.software or '') else '(unrecognized version)'}"
+        for peer in peers
     )

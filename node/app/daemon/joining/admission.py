@@ -5,13 +5,14 @@ ledger has its admission, it writes the introduction itself, at each change of t
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
 import structlog
 
 from node.app.daemon.joining.download import Download
+from node.app.daemon.wiring import RunningTransport
 from node.app.folder.introduction import (
     Inviter,
     StoredIntroduction,
@@ -24,6 +25,7 @@ from node.app.folder.introduction import (
 )
 from node.app.folder.settings import Folder
 from node.app.formats.invites import code_of
+from node.app.text.versions import release_numbers
 from node.base.messages import Message
 from node.base.ports import LinkError, Store, Writes
 from node.base.types import Card, GenesisBody, Height, OrgId, PublicKey
@@ -37,6 +39,8 @@ POLL_S = 2.0
 """How often to look for a new introduction from `lepton network join`, and to ask the inviter."""
 RETRY_S_MAX = 60.0
 """The longest pause before an inviter that doesn't answer is asked again."""
+HEADERS_SINCE = (0, 8, 0)
+"""The first release that serves the headers below a checkpoint."""
 
 log = structlog.get_logger()
 
@@ -53,7 +57,7 @@ class Admission(Capability):
         store: Store,
         download: Download,
         router: Router,
-        connected: Callable[[], Collection[OrgId]],
+        transport: RunningTransport,
     ) -> None:
         self._org = org
         self._folder = folder
@@ -62,7 +66,7 @@ class Admission(Capability):
         self._store = store
         self._download = download
         self._router = router
-        self._connected = connected
+        self._transport = transport
         self._entries = view(store.state, membership.NAME)
         self._log = log.bind(org=org)
         self._changed = asyncio.Event()
@@ -97,10 +101,10 @@ class Admission(Capability):
             self._changed.clear()
             if self._file_version() != self._version:
                 self._load()
-            if self._has_new_members and self.is_complete:
+            if self._has_new_members and self.is_complete and self._has_header_source():
                 self._has_new_members = False
                 await self._record_members()
-            if self._inviter is not None and not self._connected():
+            if self._inviter is not None and not self._transport.connected():
                 await self._ask(self._inviter)
             self._log_admission()
             with suppress(TimeoutError):
@@ -138,10 +142,14 @@ class Admission(Capability):
         self._stored = stored
         self._download.follow(stored.introduction, self._store.chain.height())
 
+    def _has_header_source(self) -> bool:
+        """Without such a peer, a checkpoint would keep this member from downloading a lost ledger again."""
+        releases = [link.software for link in self._transport.health().links if link.connected]
+        # The in-memory network of tests reports no release.
+        return any(release is None or release_numbers(release) >= HEADERS_SINCE for release in releases)
+
     async def _record_members(self) -> None:
         """Without this, a member that has lost its ledger would know only the founders."""
-        if self._inviter is not None and not self._is_introduced():
-            return  # The ledger is from before this member's removal.
         introduction = introduction_of(self._genesis.digest, self._store.state, self._store.chain)
         known_cards = self._genesis.cards if self._stored is None else self._stored.introduction.cards
         if introduction.cards != known_cards or self._inviter is not None:
@@ -166,7 +174,7 @@ class Admission(Capability):
         self._failures = 0
         stored = StoredIntroduction(report.introduction, inviter)
         # A download that has begun meanwhile keeps its checkpoint.
-        if stored != self._stored and not self._connected():
+        if stored != self._stored and not self._transport.connected():
             await self._keep(stored)
 
     def _is_own(self, card: Card) -> bool:
@@ -177,7 +185,7 @@ class Admission(Capability):
 
     def _is_introduced(self) -> bool:
         """Whether the introduction, or the fact that members accept its connections, shows this member's admission."""
-        if self._connected():
+        if self._transport.connected():
             return True
         return self._stored is not None and any(map(self._is_own, self._stored.introduction.cards))
 
