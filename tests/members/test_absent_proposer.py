@@ -128,6 +128,7 @@ async def test_stopping_another_members_job_names_its_proposer():
 
 
 @pytest.mark.usefixtures("inline_statistics")
+@pytest.mark.tier("release")
 async def test_a_refresh_names_a_former_analyst_and_an_amendment_omits_it(tmp_path):
     async with study_cluster(1) as net, net.cluster["m1"].connect() as m1:
         study = await start_following(net, m1, tmp_path)

@@ -134,6 +134,7 @@ async def test_start_job_allows_the_program_of_the_job(job_file, tmp_path):
         assert (await network.wait_for_job(job))["contributors"] == ["m1", "m2"]
 
 
+@pytest.mark.tier("release")
 def test_daemons_restart_refuse_a_partition_and_report_a_crash(tmp_path):
     with Network(tmp_path, members=2, daemons=True, settings={"log_level": "warning"}) as network:
         killed = network["m2"].status()["pid"]

@@ -13,7 +13,7 @@ from tests.tools.hosts import Internet
 RECIPE = {
     "label": "ill",
     "columns": [{"kind": "numeric", "name": "age"}],
-    "model": {"kind": "linear"},
+    "model": {"kind": "logistic"},
     "training": {"epochs": 2, "batch_rows": 32, "optimiser": "sgd", "learning_rate": 0.5},
     "seed": 0,
 }
@@ -110,5 +110,5 @@ def test_founding_takes_nine_commands_and_an_admission_five(site):
     site.type("west", "job", "watch", job)
 
     shown = json.loads(site.type("west", "job", "show", job, "--json"))
-    assert (shown["state"], shown["participants"], shown["left_out"]) == ("done", sorted(members), [])
+    assert (shown["state"], shown["participants"], shown["left_out"]) == ("done", sorted(members), {})
     assert_clean({org: site.log(org).read_text() for org in site.orgs})

@@ -95,6 +95,7 @@ def test_tier_that_the_text_does_not_show_is_rejected(checkout, marker):
 
 
 @pytest.mark.parametrize("workers", ["-n0", "-n1"])
+@pytest.mark.tier("release")
 def test_resumed_run_repeats_only_what_has_not_passed(checkout, workers):
     checkout.write("tests/unit/test_it.py", "def test_a(): ...\ndef test_b(): assert False\n")
     line = f"--suite release --progress={checkout.root / 'progress'} -rp {workers}"
@@ -116,6 +117,7 @@ def test_run_starts_with_the_longest_file_and_reports_failures_at_once(checkout)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
+@pytest.mark.tier("release")
 def test_record_includes_orphans_and_keeps_the_files_that_did_not_run(checkout):
     checkout.write("tests/test_orphan.py", ORPHAN)
     checkout.write("tests/test_other.py", "def test_it(): ...")
@@ -137,6 +139,7 @@ def test_record_includes_orphans_and_keeps_the_files_that_did_not_run(checkout):
     assert record["tests/test_other.py"] == 7
 
 
+@pytest.mark.tier("release")
 def test_part_of_a_file_is_not_recorded(checkout):
     checkout.write("tests/test_it.py", "def test_it(): ...")
 
