@@ -86,17 +86,26 @@ class RunningNetwork:
             raise InvalidArgument(f"{member} has no data; pass `data` when you create the network or add the member")
         return self._data[member]
 
-    async def start_job(self, file: Path | str, *, approve: Mapping[str, Any] | None = None, **options: Any) -> str:
+    async def start_job(
+        self,
+        file: Path | str,
+        *,
+        approve: Mapping[str, Any] | None = None,
+        timeout_s: float | None = None,
+        **options: Any,
+    ) -> str:
         """Propose a job, approve it at every participant with its data, and return its id.
 
-        If the job has a program, such as a training script, each participant first adds it to its allowlist.
+        The first active member with data proposes it. If the job has a program, such as a training script, each
+        participant adds it to its allowlist before it approves.
 
         Args:
             file: The job file. Unless it or `options` names the participants, they are the active members with data.
             approve: Keyword arguments for each `jobs.approve`, such as `{"missing": ["age=-1"]}`.
+            timeout_s: Overrides the network's.
             options: Keyword arguments for `jobs.propose`, such as `rounds=20`.
         """
-        async with self._waiting("the job to be proposed and approved"):
+        async with self._waiting("the job to be proposed and approved", timeout_s):
             owners = [org for org in await self._active_members() if org in self._data]
             if not owners:
                 raise InvalidArgument("no active member has data; pass `data` when you create the network")
@@ -323,7 +332,8 @@ class RunningNetwork:
             async with asyncio.timeout(timeout_s):
                 yield
         except TimeoutError:
-            summary = f"timed out after {clock() - started_s:.0f} s waiting for {what}"
+            limit = "" if timeout_s is None else " (timeout_s)"
+            summary = f"timed out after {clock() - started_s:.0f} s{limit} waiting for {what}"
             raise ClusterError(f"{summary}:\n{await self.describe()}") from None
         except ExplainedError as error:
             error.add_note(f"While waiting for {what}:\n{await self.describe()}")

@@ -342,6 +342,7 @@ class JobSummary(JobOptions):
     """The count of training rows of each member that approved or, with a `privacy_unit`, of its persons."""
     weights: dict[str, int]
     training_round: int
+    """The round in progress, or the last one once the job has ended."""
     phase: str | None
     cohort: list[str]
     awaited: list[str]
@@ -356,6 +357,7 @@ class JobSummary(JobOptions):
     """The participants whose last attempt to train failed, by their own report. Only they have the error."""
     false_sums: list[FalseSum]
     contributors: list[str]
+    """The members whose updates the round in progress can use. They are final once it is closing."""
     absent: list[str]
     left_out: dict[str, str]
     """The members that no longer participate, with the reasons."""
