@@ -35,8 +35,8 @@ def _stopping_reason(job: Mapping[str, Any], translate: Translate) -> str:
     values = {**rounds, "metric": selection.title, "patience": str(job["patience"])}
     if job.get("pooled_metrics"):
         return translate(
-            "Stopped early after round {last} of {rounds} (patience = {patience}): the weighted mean of {metric} did "
-            "not improve after round {best}.",
+            "Stopped early after round {last} of {rounds} (patience = {patience}): the weighted mean of {metric} had "
+            "stopped improving. The result is the model of round {best}.",
             best=str(job["model_round"]),
             **values,
         )

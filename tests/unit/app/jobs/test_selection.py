@@ -51,7 +51,7 @@ def test_pooling_falls_back_with_a_note(count, protocol, cause):
         ({"aggregation": {"rule": "median"}}, "raise patience.", "secure"),
         (
             {"pooled_metrics": ["auc"], "model_round": 3},
-            "weighted mean of AUC did not improve after round 3",
+            "weighted mean of AUC had stopped improving. The result is the model of round 3.",
             "round 4",
         ),
         ({"training_round": 50}, "reached its last round, 50", "patience"),
