@@ -21,7 +21,7 @@ from node.ledger.contracts import membership
 from node.ledger.contracts.contract import touches, view
 
 POLL_S = 1.0
-"""How often to look for a first link."""
+"""How often to look for a first link, and for a lost one."""
 SETTLE_S = 2.0
 """The delay before a check, so that the peer has its bulk link and the block with a new address."""
 RETRY_S = 5.0
@@ -74,7 +74,7 @@ class Reachability(Capability):
         self._reached_by: dict[OrgId, tuple[str, ...]] = {}
         self._until_ms: dict[OrgId, int] = {}
         self._addresses = self._published()
-        self._addresses_changed = asyncio.Event()
+        self._has_new_addresses = False
 
     def served(self) -> Iterable[Served[Any]]:
         """Any member may ask to be dialled."""
@@ -91,7 +91,7 @@ class Reachability(Capability):
         addresses = self._published()
         if addresses != self._addresses:
             self._addresses = addresses
-            self._addresses_changed.set()
+            self._has_new_addresses = True
 
     async def run(self) -> None:
         """Ask the peers in turn, until cancelled."""
@@ -99,8 +99,8 @@ class Reachability(Capability):
             wait_s = await self._check(turn)
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
-                    await self._addresses_changed.wait()
-                self._addresses_changed.clear()
+                    await self._until_outdated()
+                self._has_new_addresses = False
                 self._reached_by.clear()
 
     async def ask(self, peer: OrgId) -> bool:
@@ -122,6 +122,14 @@ class Reachability(Capability):
         if await self.ask(peer):
             return ASK_AGAIN_S
         return ASK_S if peer in self._reached_by else RETRY_S
+
+    async def _until_outdated(self) -> None:
+        """Wait for a new address or a lost link, whose cause may be that this member's port was closed."""
+        while not self._has_new_addresses:
+            linked = set(self._peers())
+            await asyncio.sleep(POLL_S)
+            if not linked.issubset(self._peers()):
+                return
 
     def _published(self) -> dict[OrgId, tuple[str, ...]]:
         cards = (membership.card_of(self._membership, org) for org, _ in membership.statuses(self._membership))

@@ -133,3 +133,19 @@ def test_block_without_a_new_address_keeps_the_results():
         assert world.ada.status() == {"reached_by": {"bob": [OPEN]}}
 
     watch(scenario)
+
+
+def test_lost_link_repeats_a_check_that_had_succeeded():
+    async def scenario(world):
+        world.peers = [BOB, OrgId("cid")]
+        await asyncio.sleep(10)
+        assert world.ada.status() == {"reached_by": {"bob": [OPEN]}}
+
+        world.certificate = b"the port no longer answers"
+        world.clock.ms = EACH_MS
+        world.peers = [BOB]
+        await asyncio.sleep(SETTLE_S + 2)
+
+        assert world.ada.status() == {"reached_by": {"bob": []}}
+
+    watch(scenario)

@@ -98,7 +98,9 @@ def _stalled(snapshot: Snapshot, consensus: ConsensusInfo, present: list[str]) -
         for org in present
         if org != snapshot.org and 0 <= consensus.rounds.get(org, consensus.round) < consensus.round
     ]
-    unprepared = [org for org in consensus.members if org not in consensus.prepared]
+    is_prepared = len(consensus.prepared) >= consensus.quorum
+    step, voters = ("commit", consensus.committed) if is_prepared else ("prepare", consensus.prepared)
+    awaited = [org for org in consensus.members if org not in voters]
     parts = [f"consensus is stalled in round {consensus.round} of height {consensus.height}"]
     if consensus.proposed:
         verdict = "has validated it" if consensus.executed else "has not validated it yet"
@@ -107,14 +109,14 @@ def _stalled(snapshot: Snapshot, consensus: ConsensusInfo, present: list[str]) -
             f"{len(consensus.prepared)} of {consensus.quorum} prepared, "
             f"{len(consensus.committed)} of {consensus.quorum} committed"
         )
-        parts.append(f"no prepare from: {', '.join(unprepared)}")
+        parts.append(f"no {step} from: {', '.join(awaited)}")
     else:
         parts.append(f"{consensus.proposer} has not proposed in this round")
     if silent:
         parts.append(f"connected, but no message for this height from: {', '.join(silent)}")
     if behind:
         parts.append(f"in a lower round: {', '.join(behind)}")
-    waited_for = unprepared if consensus.proposed and consensus.executed else []
+    waited_for = awaited if consensus.proposed and consensus.executed else []
     suspects = sorted(
         {*silent, *waited_for, *(org for org in consensus.members if org not in present)} - {snapshot.org}
     )

@@ -257,6 +257,12 @@ TABLE = {
         P,
         "2 of 3 prepared, 0 of 3 committed; no prepare from: cid, dot",
     ),
+    "commits missing": (
+        agreement(HEALTHY, **STUCK, proposed=True, executed=True, prepared=ORGS, committed=("ada", "bob")),
+        "quorum",
+        P,
+        "4 of 3 prepared, 2 of 3 committed; no commit from: cid, dot",
+    ),
     "behind": (peers(bob={"height": 5_000}, cid={"height": 5_001}), "quorum", W, "4,900 blocks behind"),
     "claimed height": (
         peers(bob={"height": 1 << 60}),
