@@ -142,9 +142,14 @@ async def join(
             last_error = error
     else:
         assert last_error is not None, "an invite has an address"
-        raise last_error
+        raise LinkError(
+            f"{last_error}. The inviter's daemon must be running, with that port open to this machine. Any other "
+            "member can invite you instead"
+        ) from last_error
     raw_report = await report_at(router, address, certificate, parsed.chain, card.body.organisation_key)
     current = None if raw_report is None else parse_report(raw_report, parsed.chain).introduction
+    if is_newcomer and current is not None:
+        _require_free_name(current, card)
     body = _install_genesis(session.folder, genesis_file, parsed)
     save_network(session.folder, network)
     keep_cards(session.folder, _newer_cards(cards, body))
@@ -172,6 +177,18 @@ def loopback_error(parsed: Invite) -> InviteError:
         f"the network is on other machines ({parsed.addresses[0]}), which cannot reach a loopback address. Run lepton "
         "network join with --address HOST:PORT, or with --outbound-only if this machine accepts no connections"
     )
+
+
+def _require_free_name(current: Introduction, own: Card) -> None:
+    """Only a member that has lost its keys applies under a name in use, and its new card has a higher number."""
+    for listed in current.cards:
+        is_namesake = listed.body.org == own.body.org and listed.body.organisation_key != own.body.organisation_key
+        if is_namesake and own.body.sequence <= listed.body.sequence:
+            raise InviteError(
+                f"the network already has a member named {own.body.org}: join with another --org and an empty --dir. "
+                "If you are that member and have lost your keys, first run: "
+                f"lepton keys reset --after-card {listed.body.sequence}"
+            )
 
 
 def _listed_card(current: Introduction | None, own: Card) -> Card | None:

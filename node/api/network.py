@@ -81,7 +81,7 @@ class Network:
 
         Raises:
             InviteError: The invite is malformed or expired, or doesn't match the member's response. Or this member has
-                only a loopback address, and the inviter is on another machine.
+                only a loopback address, and the inviter is on another machine. Or another member has its name.
             LinkError: None of the invite's addresses could be reached.
         """
         credentials_file = None if proxy_credentials_file is None else Path(proxy_credentials_file)
@@ -275,8 +275,10 @@ class Network:
 
     async def _vote_together(self, motions: Sequence[membership.Motion]) -> list[Vote]:
         outcomes = await _submit_votes(self._session, motions)
-        open_motions = {motion["id"]: motion for motion in (await self.members())["motions"]}
-        reports = await asyncio.gather(*(_dial_if_applicant(self._session, motion) for motion in motions))
+        network = await self.members()
+        open_motions = {motion["id"]: motion for motion in network["motions"]}
+        outbound_only = _without_address(network, motions)
+        reports = await asyncio.gather(*(_dial_if_applicant(self._session, one, outbound_only) for one in motions))
         votes = []
         for motion, outcome, notes in zip(motions, outcomes, reports, strict=True):
             pending = open_motions.get(membership.motion_id(motion).hex())
@@ -304,13 +306,22 @@ def _outcome(reply: dict[str, Any]) -> Outcome:
     return Outcome(id_, reply["final"], reply["height"], reply["accepted"], reply["code"], reply["reason"])
 
 
-async def _dial_if_applicant(session: Session, motion: membership.Motion) -> list[str]:
+def _without_address(network: Membership, motions: Sequence[membership.Motion]) -> set[str]:
+    """The members and candidates that only dial out, and the applicants in these motions that do."""
+    current = [one for one in network["members"] if one["state"] in ("candidate", "member")]
+    applicants = [motion.card.body for motion in motions if isinstance(motion, membership.Admit)]
+    return {one["org"] for one in current if not one["addresses"]} | {
+        one.org for one in applicants if not one.addresses
+    }
+
+
+async def _dial_if_applicant(session: Session, motion: membership.Motion, outbound_only: set[str]) -> list[str]:
     if not isinstance(motion, membership.Admit):
         return []
     # Imported lazily: loads the gRPC stubs.
     from node.api.membership.dialling import dial_applicant
 
-    return await dial_applicant(session.folder, motion.card)
+    return await dial_applicant(session.folder, motion.card, outbound_only)
 
 
 def _other_releases(status: Status) -> dict[str, int]:

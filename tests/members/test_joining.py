@@ -5,8 +5,12 @@ import shutil
 
 import pytest
 
+from node.api import Member
+from node.app.folder.creation import LOOPBACK, create_member
+from node.app.folder.endpoints import Endpoints, change_endpoints
 from node.app.folder.introduction import read_introduction
-from node.app.formats.invites import code_of
+from node.app.folder.settings import Folder
+from node.app.formats.invites import InviteError, code_of
 from node.app.practice.processes import wipe
 from node.base.ports import LinkError
 from node.base.types import Parameters
@@ -191,3 +195,50 @@ async def test_application_makes_the_inviter_dial_nothing_until_its_operator_vot
         assert len(calls) == 1
         (note,) = vote.outcome.notes
         assert note.startswith(f"east doesn't answer at {east.listen}: the TLS handshake failed")
+
+
+async def test_address_that_was_corrected_during_the_vote_reaches_the_ledger():
+    async with Cluster(["north", "south"], network="memory", parameters=QUICK_ROUNDS) as cluster:
+        async with inviting(cluster, "north") as invite:
+            await apply(cluster, "east", invite)
+        opened = await cluster["north"].client.network.admit("east")
+        east = cluster["east"]
+        change_endpoints(east.folder.root, Endpoints(east.listen, ("localhost:7499",)), None)
+        await cluster.restart("east")
+        await cluster.until(lambda: cluster["south"].height >= opened.outcome.height)
+
+        await cluster["south"].client.network.support(opened.motion["id"])
+        await until_voting(cluster, "north", "south", "east")
+        await cluster.until(lambda: east.up.renewal.card().body.sequence == 2)
+
+        assert east.up.renewal.card().body.addresses == ("localhost:7499",)
+
+
+def create_outbound_only(root, org):
+    create_member(
+        root, org, listen=LOOPBACK, addresses=(), passphrase_file=None, prompt=lambda: "some words", outbound_only=True
+    )
+    return Folder(root)
+
+
+async def test_newcomer_with_a_members_name_is_refused_before_it_applies(tmp_path):
+    async with Cluster(["north"], network="memory", parameters=QUICK_ROUNDS) as cluster:
+        await grow_to(cluster, "east", inviter="north")
+        folder = create_outbound_only(tmp_path / "namesake", "east")
+
+        async with inviting(cluster, "north") as invite, Member(folder.root) as namesake:
+            with pytest.raises(InviteError, match="already has a member named east: join with another --org"):
+                await namesake.network.join(invite)
+
+        assert not folder.genesis.exists()
+        assert await cluster["north"].client.inbox() == []
+
+
+async def test_vote_names_the_other_organisations_that_only_dial_out(tmp_path):
+    cards = [create_outbound_only(tmp_path / org, org).card for org in ("a", "b", "c")]
+    async with Cluster(["north"], network="memory") as cluster:
+        first, _ = await cluster["north"].client.network.admit_all(cards[:2])
+        later = await cluster["north"].client.network.admit(cards[2])
+
+    assert "It cannot connect to b for the same reason" in first.outcome.notes[0]
+    assert "It cannot connect to a or b for the same reason" in later.outcome.notes[0]

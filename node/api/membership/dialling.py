@@ -1,6 +1,7 @@
 """Tests whether an applicant's addresses answer. Only an operator's vote for it does that, never its application."""
 
 import asyncio
+from collections.abc import Collection
 from pathlib import Path
 
 from node.app.folder.proxy import read_proxy
@@ -15,13 +16,26 @@ ADDRESSES_MAX = 4
 DIAL_S = 3.0
 
 
-async def dial_applicant(root: Path, card: Card) -> list[str]:
-    """One sentence for each of the card's first addresses. Raises `SettingsError` for a wrong proxy setting."""
+async def dial_applicant(root: Path, card: Card, outbound_only: Collection[str]) -> list[str]:
+    """One note for each of the card's first addresses. Raises `SettingsError` for a wrong proxy setting.
+
+    `outbound_only` are the members and applicants that publish no address.
+    """
     addresses = list(filter(is_address, card.body.addresses))[:ADDRESSES_MAX]
     if not addresses:
-        return [f"{card.body.org} publishes no address, so it only dials out."]
+        return [_without_address(card.body.org, outbound_only)]
     router = Router(read_proxy(root, read_settings(root).network))
     return await asyncio.gather(*(_dial(router, address, card) for address in addresses))
+
+
+def _without_address(org: str, outbound_only: Collection[str]) -> str:
+    note = f"{org} publishes no address, so it only dials out."
+    if others := sorted(set(outbound_only) - {org}):
+        note += (
+            f" It cannot connect to {' or '.join(others)} for the same reason, so the network tolerates fewer "
+            "failures, or stops. See docs/deploy.md#if-you-cannot-accept-connections"
+        )
+    return note
 
 
 async def _dial(router: Router, address: str, card: Card) -> str:

@@ -28,6 +28,7 @@ from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.joining.admission import Admission
 from node.app.daemon.joining.download import Download
+from node.app.daemon.joining.new_address import NewAddress
 from node.app.daemon.joining.roster import RosterReport
 from node.app.daemon.key_reload import Renewal
 from node.app.daemon.lent_traffic import LentTraffic
@@ -292,7 +293,8 @@ class LedgerNode(ABC):
         # Only now is it known whether the ledger's cards are recent enough to be pinned.
         self._recheck()
         roster = RosterReport(self.org, self.chain, self.store.state, self.admission, self._is_behind)
-        self._joining: tuple[Capability, ...] = (self._checkpoint_sync, self.admission, roster)
+        new_address = NewAddress(self.org, self._folder, self.engine.replica, self.submitter.tell)
+        self._joining: tuple[Capability, ...] = (self._checkpoint_sync, self.admission, roster, new_address)
 
     def _assemble_sync(self, clock: Clock) -> None:
         snapshot_store, settings = SnapshotFiles(self._folder.snapshots), self._settings.snapshots

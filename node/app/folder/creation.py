@@ -150,9 +150,10 @@ def install_network(root: Path, genesis_file: Path) -> tuple[Genesis, Digest, bo
     is_later = founder_card is not None and card.body.sequence > founder_card.body.sequence
     if founder_card is not None and founder_card.body.organisation_key != card.body.organisation_key and not is_later:
         raise SettingsError(
-            f"the genesis lists a different organisation named {settings.org}, or its earlier keys. If you have lost "
-            "those, first run: lepton keys reset --after-card NUMBER. Otherwise ask the founders to draft it again "
-            f"with {folder.card}, or join under another name"
+            f"the genesis lists a different organisation named {settings.org}, or its earlier keys. If you are a "
+            "newcomer, join with another --org and an empty --dir. If you have lost those keys, first run: lepton keys "
+            f"reset --after-card NUMBER. If the network has not started, ask the founders to draft it again "
+            f"with {folder.card}"
         )
     has_votes = folder.votes.exists() and folder.votes.stat().st_size > 0
     chain = chain_id(genesis.body)

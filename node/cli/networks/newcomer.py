@@ -13,8 +13,10 @@ from node.app.folder.creation import LOOPBACK, create_member, listen_address
 from node.app.folder.endpoints import DEFAULT_PORT, Endpoints, change_endpoints
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.settings_file import set_setting
+from node.base.types import Card
 from node.cli.basics import CommandError, print_note
 from node.cli.common import prompt_new_passphrase, prompt_passphrase
+from node.edge.storage import read_card
 
 _PANEL = "For a new member"
 
@@ -124,8 +126,7 @@ class Newcomer:
             join_listen=self.join_listen,
             outbound_only=endpoints.addresses == (),
         )
-        reach = f"Peers connect to {', '.join(card.body.addresses)}" if card.body.addresses else "It only dials out"
-        print_note(f"Created member {card.body.org} in {self.root}. {reach}.")
+        print_note(f"Created member {card.body.org} in {self.root}. {_reach(card)}.")
 
     def _update(self, endpoints: Endpoints | None) -> None:
         """The same options are accepted again, so that a command that failed can be repeated."""
@@ -140,5 +141,10 @@ class Newcomer:
                 )
         if endpoints is not None:
             change_endpoints(self.root, endpoints, self.passphrase)
+            print_note(f"{_reach(read_card(Folder(self.root).card))}. If the daemon is running, restart it.")
         if self.join_listen is not None:
             set_setting(self.root, "join_listen", listen_address(self.join_listen))
+
+
+def _reach(card: Card) -> str:
+    return f"Peers connect to {', '.join(card.body.addresses)}" if card.body.addresses else "It only dials out"

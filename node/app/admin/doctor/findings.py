@@ -140,7 +140,7 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
             Severity.WARNING,
             f"the folder's card has sequence number {card.sequence}, but the newest on the ledger is {sequence}",
             "after lepton keys reset, wait for the members' vote, and for this member to catch up; "
-            "otherwise ask any member to publish the card: lepton keys present FILE",
+            "otherwise send this folder's card.json to any member, who runs: lepton keys present FILE",
         )
     elif card.sequence < sequence:
         message = f"the folder's card has sequence number {card.sequence}, but the newest on the ledger is {sequence}"

@@ -171,9 +171,17 @@ def _fault_outside(snapshot: Snapshot, daemon: DaemonInfo, port: PortInfo) -> _C
         return _Cause(says, _accept(snapshot, daemon), is_certain=bool(daemon.reached_by))
     if not daemon.reached_by:
         return None
+    if _has_unpublished_card(snapshot):
+        return _Cause(f"the ledger doesn't have the card with {address} yet, so peers don't dial it", "see area 'keys'")
     peers = " and ".join(sorted(daemon.reached_by))
     says = f"a firewall blocks {address}: the daemon answers there, but {peers} cannot connect"
     return _Cause(says, _open_firewall(snapshot, str(daemon.listening)))
+
+
+def _has_unpublished_card(snapshot: Snapshot) -> bool:
+    if snapshot.card is None or snapshot.ledger is None:
+        return False
+    return snapshot.card.sequence > (snapshot.ledger.card_sequence or 0)
 
 
 def _accept(snapshot: Snapshot, daemon: DaemonInfo) -> str:

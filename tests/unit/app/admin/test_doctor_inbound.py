@@ -74,6 +74,11 @@ MISTAKES = {
         f"forward TCP port 443 on that router to {PRIVATE}:7400",
     ),
     "firewall": (member(answering(OWN), reached_by=FAILED), "bob and cid cannot", "run `sudo ufw allow 7400/tcp`"),
+    "address not on the ledger": (
+        replace(member(answering(OWN), reached_by=FAILED), card=replace(HEALTHY.card, sequence=9)),
+        "the ledger doesn't have the card",
+        "see area 'keys'",
+    ),
     "unknown firewall": (
         member(answering(OWN), host=replace(PUBLIC_HOST, firewall=None), reached_by=FAILED),
         "a firewall blocks",
