@@ -30,6 +30,8 @@ def _links(status: Status) -> str:
 
 
 def _obstacles(status: Status) -> list[str]:
+    if admission := status["admission"]:
+        return [admission]
     obstacles = []
     consensus = status["agreement"]
     if consensus is not None:

@@ -10,6 +10,8 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, Protocol
 
+import structlog
+
 from node.app.daemon.join_port import join_port
 from node.app.folder.settings import Folder
 from node.app.practice.processes import ClusterError, ProcessCluster
@@ -67,10 +69,14 @@ class InProcessHost:
         # The empty tables replace the cluster's own defaults with the daemon's.
         settings = {"snapshots": {}, "vault": {}, **settings}
         self._cluster = Cluster(orgs, network="memory", parameters=parameters, settings=settings, folder=root)
+        self._log_level = settings.get("log_level", "info")
         self._stack = AsyncExitStack()
         self._ports: dict[str, AsyncExitStack] = {}
 
     async def start(self) -> None:
+        if not structlog.is_configured():
+            structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(self._log_level))
+            self._stack.callback(structlog.reset_defaults)
         for member in self._cluster.members.values():
             await asyncio.to_thread(member.write_keys)
             self._cluster.write_genesis(member.org)

@@ -95,7 +95,8 @@ def _founders(
 ) -> dict[str, Path | None]:
     """Each founder's name, and its data if it has any."""
     if isinstance(data, str | Path) or isinstance(members, str):
-        raise InvalidArgument('give a list with one entry for each member, such as data=["a.csv", "b.csv"]')
+        example = 'members=["a", "b"]' if isinstance(members, str) else 'data=["a.csv", "b.csv"]'
+        raise InvalidArgument(f"give a list with one entry for each member, such as {example}")
     if data and members is not None:
         raise InvalidArgument("give either `data` or `members`, because `data` already names the members")
     if isinstance(data, Mapping) and data:

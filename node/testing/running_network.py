@@ -133,11 +133,11 @@ class RunningNetwork:
                 return details["training_round"] >= number
             return details["training_round"] > number
 
-        return await self._wait_for(job, has_finished, f"round {number} of job {job[:8]}", timeout_s)
+        return await self._wait_for(job, has_finished, f"round {number} of {_named(job)}", timeout_s)
 
     async def wait_for_job(self, job: str, *, timeout_s: float | None = None) -> Job:
         """Wait until the job is done at every active member, and return it. Raises `ClusterError` if it fails."""
-        return await self._wait_for(job, lambda details: details["state"] == "done", f"job {job[:8]}", timeout_s)
+        return await self._wait_for(job, lambda details: details["state"] == "done", _named(job), timeout_s)
 
     async def wait_until(
         self, condition: Callable[[Statuses], bool], what: str = "the condition", *, timeout_s: float | None = None
@@ -172,10 +172,11 @@ class RunningNetwork:
         """Invite a new member and admit it with the active members' votes. Returns its client once it votes."""
         check_name(member)
         if member in self._clients:
-            raise InvalidArgument(f"{member} already exists; choose another name, or restart it")
+            raise InvalidArgument(f"{member} already exists; choose another name")
         source = None if data is None else check_data(data)
         async with self._waiting(f"{member} to be admitted"):
-            voters = await self._active_members()
+            # Without a quorum, nothing is created, so that the call can be repeated.
+            voters = self._active(await self._until(self._has_quorum))
             await self._host.create(member)
             self._add_client(member)
             self._down[member] = "not started"
@@ -230,7 +231,7 @@ class RunningNetwork:
             self._data[org] = self.folder(org) / place_data(data, self.folder(org))
 
     def _require_known(self, org: str) -> None:
-        if org not in self._clients:
+        if org not in self.members:
             raise InvalidArgument(f"there is no member {org!r}; the members are {', '.join(self._clients)}")
 
     def _isolate(self, groups: list[list[str]]) -> None:
@@ -295,6 +296,11 @@ class RunningNetwork:
         """Waits until there is one."""
         return self._active(await self._until(lambda statuses: bool(self._active(statuses))))
 
+    def _has_quorum(self, statuses: Statuses) -> bool:
+        active = self._active(statuses)
+        consensus = statuses[active[0]]["agreement"] if active else None
+        return consensus is not None and len(active) >= consensus["quorum"]
+
     def _active(self, statuses: Statuses) -> list[str]:
         newest = max(statuses.values(), key=lambda status: status["height"], default=None)
         if newest is None or newest["agreement"] is None:
@@ -338,6 +344,12 @@ class RunningNetwork:
         except ExplainedError as error:
             error.add_note(f"While waiting for {what}:\n{await self.describe()}")
             raise
+
+
+def _named(job: object) -> str:
+    if not isinstance(job, str):
+        raise InvalidArgument(f"the first argument is the job's id, as `start_job` returns it, not {job!r}")
+    return f"job {job[:8]}"
 
 
 def _has_program(job: Job) -> bool:

@@ -113,6 +113,26 @@ async def test_added_members_train_after_the_founder_has_left(tmp_path, daemons)
             await network.wait_for_round(job, 3)
 
 
+async def test_add_without_a_quorum_creates_nothing(tmp_path):
+    async with Network(tmp_path, members=["a", "b"], timeout_s=1) as network:
+        await network.stop("b")
+
+        with pytest.raises(ClusterError, match="no quorum"):
+            await network.add("c")
+
+        assert network.members == ["a", "b"]
+        assert not (tmp_path / "network/c").exists()
+
+
+@pytest.mark.tier("release")
+async def test_members_in_this_process_log_at_the_level_of_the_settings(tmp_path, capsys):
+    for level in ("debug", "warning"):
+        async with Network(tmp_path / level, members=1, settings={"log_level": level}) as network:
+            await network.add("m2")
+
+        assert ("[debug" in capsys.readouterr().out) == (level == "debug")
+
+
 async def test_client_opens_the_vault_of_a_member_in_this_process(tmp_path):
     async with Network(tmp_path, data=write_sites(tmp_path, "a")) as network:
         await network["a"].data.add(network.data("a"), "rows", label="Rows", purpose="tests")
@@ -159,6 +179,10 @@ def test_blocking_network_rejects_mistakes(tmp_path):
 
         with pytest.raises(InvalidArgument, match="no member 'x'; the members are a, b"):
             network.restart("x")
+        with pytest.raises(InvalidArgument, match=r"no member \['a'\]"):
+            network.kill(["a"])
+        with pytest.raises(InvalidArgument, match="the first argument is the job's id"):
+            network.wait_for_round(2, "1d9401d4")
         with pytest.raises(InvalidArgument, match="b is not running: it was stopped"):
             network.kill("b")
         with pytest.raises(InvalidArgument, match="as a list of names"):
