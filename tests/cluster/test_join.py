@@ -101,7 +101,8 @@ def test_found_asks_for_what_is_missing_and_for_the_passphrase_only_at_first(tmp
     )
     answers = [
         (b"network's name", b"trio"),
-        (b"organisation's name", b"north"),
+        (b"organisation's name", b"North Clinic"),
+        (b"not a valid organisation name", b"north"),
         (b"HOST:PORT", b""),
         (b"New key passphrase", b"several words"),
         (b"Repeat", b"several words"),

@@ -9,6 +9,8 @@ from typing import Annotated, NoReturn
 
 import typer
 
+from node.api.arguments import parse_org
+from node.api.errors import InvalidArgument
 from node.app.folder.creation import LOOPBACK, create_member, listen_address
 from node.app.folder.endpoints import DEFAULT_PORT, Endpoints, change_endpoints
 from node.app.folder.settings import Folder, read_settings
@@ -84,8 +86,12 @@ class Newcomer:
 
     def ask_for_name(self) -> None:
         """Prompt for the organisation's name, if a member is to be created without one."""
-        if self.org is None and not self.exists:
-            self.org = ask("Your organisation's name", f"--org ({self.root} is not a member's folder yet)")
+        while self.org is None and not self.exists:
+            name = ask("Your organisation's name", f"--org ({self.root} is not a member's folder yet)")
+            try:
+                self.org = parse_org(name)
+            except InvalidArgument as error:
+                print_note(str(error))
 
     def prepare(self, endpoints: Endpoints | None) -> None:
         """Create the member, or apply the options to the one that exists. Raises `ExplainedError`."""

@@ -230,7 +230,8 @@ def test_wrong_name_before_admission(members, internet):
 
     assert "does not resolve" in finding["says"]
     members.follow("late", finding["advice"])
-    assert members.doctor("late") == []
+    (untested,) = members.doctor("late")
+    assert (untested["severity"], "no peer has connected to it yet" in untested["says"]) == ("note", True)
     assert read_card(members.folder("late") / "card.json").body.addresses == (f"{host.ip}:{PORT}",)
 
 

@@ -2,7 +2,7 @@
 
 A peer that has connected to an address proves that it works. For any other address, `_diagnose` follows the path of a
 connection, from the name to the listener and then out to the peers, and reports the first fault. Only a firewall needs
-a peer's report, so the other causes are also found before admission.
+a peer's report, so until there is one, it is named as a possible cause.
 """
 
 import errno
@@ -75,7 +75,7 @@ def _published(snapshot: Snapshot, daemon: DaemonInfo) -> Iterator[Finding]:
             advice = f"nothing to do if all peers accept connections. Otherwise, {_accept(snapshot, daemon)}"
             yield Finding("ports", Severity.NOTE, message, advice)
         return
-    is_reachable = accepts_connections(daemon)
+    is_reachable = _accepts_connections(daemon)
     if snapshot.outbound.proxy is not None and not is_reachable:
         message = "this member is behind a proxy, and no peer has connected to it"
         advice = "nothing to do if all other members accept connections; otherwise see docs/deploy.md"
@@ -93,7 +93,7 @@ def _published(snapshot: Snapshot, daemon: DaemonInfo) -> Iterator[Finding]:
         yield Finding("ports", severity, cause.says, cause.remedy)
 
 
-def accepts_connections(daemon: DaemonInfo) -> bool:
+def _accepts_connections(daemon: DaemonInfo) -> bool:
     """Whether peers can connect to this member. Their probes count first, because a link can outlast its address."""
     if daemon.reached_by:
         return any(daemon.reached_by.values())
@@ -170,7 +170,10 @@ def _fault_outside(snapshot: Snapshot, daemon: DaemonInfo, port: PortInfo) -> _C
         says = f"the published address {address} is on another interface than the route to the peers"
         return _Cause(says, _accept(snapshot, daemon), is_certain=bool(daemon.reached_by))
     if not daemon.reached_by:
-        return None
+        if not sources or _accepts_connections(daemon):
+            return None
+        says = f"the daemon answers at {address}, but no peer has connected to it yet"
+        return _Cause(says, f"if they cannot, {_open_firewall(snapshot, str(daemon.listening))}", is_certain=False)
     if _has_unpublished_card(snapshot):
         return _Cause(f"the ledger doesn't have the card with {address} yet, so peers don't dial it", "see area 'keys'")
     peers = " and ".join(sorted(daemon.reached_by))

@@ -5,7 +5,6 @@ from collections.abc import Iterator, Sequence
 from node.app.admin.daemon_status import DaemonInfo, PeerInfo
 from node.app.admin.doctor.clocks import OWN_CLOCK_ADVICE, rejects_proposals
 from node.app.admin.doctor.finding import Finding, Severity
-from node.app.admin.doctor.inbound import accepts_connections
 from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.units import counted
@@ -84,11 +83,9 @@ def _why_unconnected(snapshot: Snapshot, daemon: DaemonInfo, peer: PeerInfo) -> 
         return reason, ask
     if peer.linked_with:
         reason += f". It is online, with links to {', '.join(peer.linked_with)}"
-        if accepts_connections(daemon):
-            advice = f"{ask}, and check that your firewall and theirs allow connections between the two of you"
-            return f"{reason}, and other peers can connect to this member", advice
-        advice = f"one of you must accept connections: follow the finding in area 'ports', or {ask}"
-        return f"{reason}, but neither of you accepts the other's connections, as when both are behind NAT", advice
+        # Only its own doctor can tell what is wrong with its address.
+        advice = f"{ask}. If that finds no fault, see area 'ports' here, and check the firewalls between the two of you"
+        return f"{reason}, but neither of you accepts the other's connections", advice
     if any(other.connected for other in daemon.peers):
         advice = "ask its operator to start the daemon, or to run lepton doctor if it is running"
         return f"{reason}. It seems to be offline, as no other peer has a link to it", advice

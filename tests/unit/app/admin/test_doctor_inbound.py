@@ -104,7 +104,7 @@ def test_each_mistake_gets_one_warning_with_its_remedy(name):
 
 
 CORRECT = {
-    "not probed yet": member(answering(OWN)),
+    "inbound link": member(answering(OWN), peers=(peer("bob", dialled=False),)),
     "one machine": member(OPEN, listen="127.0.0.1", host=HostInfo()),
     "router without hairpinning": member(
         closed(ELSEWHERE, is_local=False), host=NAT_HOST, reached_by={"bob": (f"{ELSEWHERE}:7400",), "cid": ()}
@@ -122,6 +122,7 @@ def test_correct_setup_has_no_finding(name):
 
 NOTES = {
     "outbound only": (member(reached_by=FAILED), "publishes no address"),
+    "not probed yet": (member(answering(OWN)), "no peer has connected to it yet"),
     "untested port forwarding": (member(closed(ELSEWHERE, is_local=False), host=NAT_HOST), "No peer has tested"),
     "second address": (member(answering(OWN), UNRESOLVED, reached_by={"bob": (f"{OWN}:7400",)}), "does not resolve"),
 }
