@@ -173,11 +173,13 @@ def _fault_outside(snapshot: Snapshot, daemon: DaemonInfo, port: PortInfo) -> _C
         if not sources or _accepts_connections(daemon):
             return None
         says = f"the daemon answers at {address}, but no peer has connected to it yet"
-        return _Cause(says, f"if they cannot, {_open_firewall(snapshot, str(daemon.listening))}", is_certain=False)
+        remedy = f"if a member reports that it doesn't answer, {_open_firewall(snapshot, str(daemon.listening))}"
+        return _Cause(says, remedy, is_certain=False)
     if _has_unpublished_card(snapshot):
         return _Cause(f"the ledger doesn't have the card with {address} yet, so peers don't dial it", "see area 'keys'")
     peers = " and ".join(sorted(daemon.reached_by))
     says = f"a firewall blocks {address}: the daemon answers there, but {peers} cannot connect"
+    says += ". This result can be a minute old"
     return _Cause(says, _open_firewall(snapshot, str(daemon.listening)))
 
 

@@ -40,10 +40,11 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
             f"no quorum: {len(present)} of {len(consensus.members)} members connected, {consensus.quorum} required; "
             f"missing: {_format_missing(snapshot, missing)}"
         )
-        advice = (
-            f"reconnect at least {shortfall} of: {', '.join(missing)}. "
-            f"If they and their backups are lost for good: {snapshot.lepton} network refound --help"
-        )
+        advice = f"reconnect at least {shortfall} of: {', '.join(missing)}. "
+        if any(peer.linked_with for peer in daemon.peers if peer.org in missing):
+            advice += "See area 'links'"
+        else:
+            advice += f"If they and their backups are lost for good: {snapshot.lepton} network refound --help"
         yield Finding("quorum", Severity.PROBLEM, message, advice)
     elif daemon.silent_because is not None and snapshot.org in present:
         yield _without_own_vote(consensus, present, missing)

@@ -103,6 +103,13 @@ def gone(*orgs, **more):
     return peers(**dict.fromkeys(orgs, away))
 
 
+@pytest.mark.parametrize(("linked_with", "suggests_refounding"), [((), True), (("bob",), False)])
+def test_refounding_is_not_suggested_while_a_missing_member_is_online(linked_with, suggests_refounding):
+    findings = examine(gone("cid", "dot", linked_with=linked_with))
+
+    assert any("refound" in finding.advice for finding in findings) == suggests_refounding
+
+
 def test_what_to_type_names_the_members_folder():
     seen = replace(HEALTHY, daemon=None, listen_port=CLOSED, lepton="lepton --dir north")
 
