@@ -76,6 +76,7 @@ class Voter:
 
     async def submit(self, contract, method, payload):
         assert self.society.call("ada", method, payload, contract=contract).accepted
+        return Outcome(bytes(32), final=True, height=self.society.height, accepted=True, code="", reason="")
 
 
 @pytest.mark.parametrize(
