@@ -142,10 +142,7 @@ async def join(
             last_error = error
     else:
         assert last_error is not None, "an invite has an address"
-        raise LinkError(
-            f"{last_error}. The inviter's daemon must be running, with that port open to this machine: see "
-            "docs/deploy.md#open-the-firewall. Any other member can invite you instead"
-        ) from last_error
+        raise last_error
     raw_report = await report_at(router, address, certificate, parsed.chain, card.body.organisation_key)
     current = None if raw_report is None else parse_report(raw_report, parsed.chain).introduction
     if is_newcomer and current is not None:

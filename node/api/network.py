@@ -277,7 +277,7 @@ class Network:
         outcomes = await _submit_votes(self._session, motions)
         network = await self.members()
         open_motions = {motion["id"]: motion for motion in network["motions"]}
-        outbound_only = _without_address(network, motions)
+        outbound_only = _outbound_only_orgs(network, motions)
         reports = await asyncio.gather(*(_dial_if_applicant(self._session, one, outbound_only) for one in motions))
         votes = []
         for motion, outcome, notes in zip(motions, outcomes, reports, strict=True):
@@ -306,13 +306,16 @@ def _outcome(reply: dict[str, Any]) -> Outcome:
     return Outcome(id_, reply["final"], reply["height"], reply["accepted"], reply["code"], reply["reason"])
 
 
-def _without_address(network: Membership, motions: Sequence[membership.Motion]) -> set[str]:
+def _outbound_only_orgs(network: Membership, motions: Sequence[membership.Motion]) -> set[str]:
     """The members and candidates that only dial out, and the applicants in these motions that do."""
-    current = [one for one in network["members"] if one["state"] in ("candidate", "member")]
-    applicants = [motion.card.body for motion in motions if isinstance(motion, membership.Admit)]
-    return {one["org"] for one in current if not one["addresses"]} | {
-        one.org for one in applicants if not one.addresses
-    }
+    addresses: dict[str, Sequence[str]] = {}
+    for member in network["members"]:
+        if member["state"] in ("candidate", "member"):
+            addresses[member["org"]] = member["addresses"]
+    for motion in motions:
+        if isinstance(motion, membership.Admit):
+            addresses[motion.card.body.org] = motion.card.body.addresses
+    return {org for org, published in addresses.items() if not published}
 
 
 async def _dial_if_applicant(session: Session, motion: membership.Motion, outbound_only: set[str]) -> list[str]:

@@ -133,11 +133,12 @@ class RunningNetwork:
                 return details["training_round"] >= number
             return details["training_round"] > number
 
-        return await self._wait_for(job, has_finished, f"round {number} of {_named(job)}", timeout_s)
+        return await self._wait_for(job, has_finished, f"round {number} of job {_short_id(job)}", timeout_s)
 
     async def wait_for_job(self, job: str, *, timeout_s: float | None = None) -> Job:
         """Wait until the job is done at every active member, and return it. Raises `ClusterError` if it fails."""
-        return await self._wait_for(job, lambda details: details["state"] == "done", _named(job), timeout_s)
+        what = f"job {_short_id(job)}"
+        return await self._wait_for(job, lambda details: details["state"] == "done", what, timeout_s)
 
     async def wait_until(
         self, condition: Callable[[Statuses], bool], what: str = "the condition", *, timeout_s: float | None = None
@@ -231,6 +232,7 @@ class RunningNetwork:
             self._data[org] = self.folder(org) / place_data(data, self.folder(org))
 
     def _require_known(self, org: str) -> None:
+        # Searches the list, so that an unhashable argument gets this error too.
         if org not in self.members:
             raise InvalidArgument(f"there is no member {org!r}; the members are {', '.join(self._clients)}")
 
@@ -338,18 +340,18 @@ class RunningNetwork:
             async with asyncio.timeout(timeout_s):
                 yield
         except TimeoutError:
-            limit = "" if timeout_s is None else " (timeout_s)"
-            summary = f"timed out after {clock() - started_s:.0f} s{limit} waiting for {what}"
+            summary = f"timed out after {clock() - started_s:.0f} s waiting for {what}"
             raise ClusterError(f"{summary}:\n{await self.describe()}") from None
         except ExplainedError as error:
             error.add_note(f"While waiting for {what}:\n{await self.describe()}")
             raise
 
 
-def _named(job: object) -> str:
+def _short_id(job: object) -> str:
+    """Raises `InvalidArgument` unless `job` is a string."""
     if not isinstance(job, str):
         raise InvalidArgument(f"the first argument is the job's id, as `start_job` returns it, not {job!r}")
-    return f"job {job[:8]}"
+    return job[:8]
 
 
 def _has_program(job: Job) -> bool:

@@ -221,17 +221,23 @@ def create_outbound_only(root, org):
     return Folder(root)
 
 
-async def test_newcomer_with_a_members_name_is_refused_before_it_applies(tmp_path):
+async def test_newcomer_with_a_members_name_is_refused_unless_it_resets_its_keys(tmp_path):
     async with Cluster(["north"], network="memory", parameters=QUICK_ROUNDS) as cluster:
         await grow_to(cluster, "east", inviter="north")
         folder = create_outbound_only(tmp_path / "namesake", "east")
 
-        async with inviting(cluster, "north") as invite, Member(folder.root) as namesake:
+        async with (
+            inviting(cluster, "north") as invite,
+            Member(folder.root, passphrase=lambda: "some words") as namesake,
+        ):
             with pytest.raises(InviteError, match="already has a member named east: join with another --org"):
                 await namesake.network.join(invite)
 
-        assert not folder.genesis.exists()
-        assert await cluster["north"].client.inbox() == []
+            assert not folder.genesis.exists()
+            assert await cluster["north"].client.inbox() == []
+
+            await namesake.keys.reset(after_card=1)
+            assert not (await namesake.network.join(invite)).is_member
 
 
 async def test_vote_names_the_other_organisations_that_only_dial_out(tmp_path):

@@ -23,12 +23,12 @@ async def dial_applicant(root: Path, card: Card, outbound_only: Collection[str])
     """
     addresses = list(filter(is_address, card.body.addresses))[:ADDRESSES_MAX]
     if not addresses:
-        return [_without_address(card.body.org, outbound_only)]
+        return [_outbound_only_note(card.body.org, outbound_only)]
     router = Router(read_proxy(root, read_settings(root).network))
     return await asyncio.gather(*(_dial(router, address, card) for address in addresses))
 
 
-def _without_address(org: str, outbound_only: Collection[str]) -> str:
+def _outbound_only_note(org: str, outbound_only: Collection[str]) -> str:
     note = f"{org} publishes no address, so it only dials out."
     if others := sorted(set(outbound_only) - {org}):
         note += (

@@ -160,7 +160,10 @@ async def certificate_at(router: Router, address: str, sha256: bytes) -> bytes:
     try:
         certificate = await presented_certificate(router, address, CALL_TIMEOUT_S)
     except LinkError as error:
-        raise LinkError(f"cannot connect to {address}: {error}") from error
+        raise LinkError(
+            f"cannot connect to {address}: {error}. The inviter's daemon must be running, with that port open to this "
+            "machine: see docs/deploy.md#open-the-firewall. Any other member can invite you instead"
+        ) from error
     if hashlib.sha256(certificate).digest() != sha256:
         advice = "ask for a new invite"
         if router.proxy_for(address) is not None:

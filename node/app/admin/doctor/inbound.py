@@ -178,8 +178,7 @@ def _fault_outside(snapshot: Snapshot, daemon: DaemonInfo, port: PortInfo) -> _C
     if _has_unpublished_card(snapshot):
         return _Cause(f"the ledger doesn't have the card with {address} yet, so peers don't dial it", "see area 'keys'")
     peers = " and ".join(sorted(daemon.reached_by))
-    says = f"a firewall blocks {address}: the daemon answers there, but {peers} cannot connect"
-    says += ". This result can be a minute old"
+    says = f"a firewall blocks {address}: the daemon answers there, but {peers} cannot connect, as of the last probe"
     return _Cause(says, _open_firewall(snapshot, str(daemon.listening)))
 
 

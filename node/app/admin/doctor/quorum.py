@@ -41,7 +41,8 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
             f"missing: {_format_missing(snapshot, missing)}"
         )
         advice = f"reconnect at least {shortfall} of: {', '.join(missing)}. "
-        if any(peer.linked_with for peer in daemon.peers if peer.org in missing):
+        online = [peer for peer in daemon.peers if peer.org in missing and peer.linked_with]
+        if len(online) >= shortfall:
             advice += "See area 'links'"
         else:
             advice += f"If they and their backups are lost for good: {snapshot.lepton} network refound --help"

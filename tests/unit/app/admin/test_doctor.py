@@ -103,9 +103,11 @@ def gone(*orgs, **more):
     return peers(**dict.fromkeys(orgs, away))
 
 
-@pytest.mark.parametrize(("linked_with", "suggests_refounding"), [((), True), (("bob",), False)])
-def test_refounding_is_not_suggested_while_a_missing_member_is_online(linked_with, suggests_refounding):
-    findings = examine(gone("cid", "dot", linked_with=linked_with))
+@pytest.mark.parametrize(("online", "suggests_refounding"), [((), True), (("bob",), True), (("bob", "cid"), False)])
+def test_refounding_is_suggested_unless_a_quorum_is_online(online, suggests_refounding):
+    missing = {org: {"connected": False, "linked_with": ("eve",) if org in online else ()} for org in ORGS[1:]}
+
+    findings = examine(peers(**missing))
 
     assert any("refound" in finding.advice for finding in findings) == suggests_refounding
 
