@@ -33,7 +33,7 @@ from node.base.ownership import whose
 from node.edge.compute.settings import Compute
 
 MODELS_KEPT_MIN = 4
-FOLDER_TAG = b"lepton folder 5\n"
+FOLDER_TAG = b"lepton folder 6\n"
 """The content of `DIR/format`. Raise its number when the previous release would misread the folder."""
 
 

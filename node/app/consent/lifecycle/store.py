@@ -21,6 +21,7 @@ from node.app.folder.settings import FOLDER_TAG, Folder
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import digest
 from node.core.permits import Entry, Journal, Kind, Permit, Release, Stop
+from node.core.permits.lineage import Copy, Derivation, Exclusion, Replacement
 from node.edge.rpc.actor import ACTOR
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.formats import check_tag
@@ -39,6 +40,8 @@ _SCHEMA: Final = (
 )
 _FORMAT_4_TAG: Final = b"lepton folder 4\n"
 _FORMAT_4_KIND_MAX: Final = Kind.LINKAGE
+_FORMAT_5_TAG: Final = b"lepton folder 5\n"
+_FORMAT_5_KIND_MAX: Final = Kind.OFFER
 
 
 class JournalError(OSError):
@@ -51,6 +54,7 @@ class _Version(enum.IntEnum):
     ABSENT = 0
     FORMAT_4 = 1
     FORMAT_5 = 2
+    """Also that of format 6, which imports nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +111,8 @@ class JournalFile:
                     entries = [_attributed(entry) for entry in decide(journal)]
                     if not is_upgraded and not all(map(_fits_format_4, entries)):
                         raise _earlier_daemon_error(self._folder)
+                    if self._tag() == _FORMAT_5_TAG and not all(map(_fits_format_5, entries)):
+                        raise _earlier_daemon_error(self._folder)
                     _insert(connection, entries, self._journal.length, self._checksum)
                     connection.execute("COMMIT")
                 finally:
@@ -122,7 +128,7 @@ class JournalFile:
         """Make sure that the journal exists, with what an earlier release has left, and keep such releases out."""
         with self._lock:
             self._upgrade()
-            if self._load() is not _Version.FORMAT_5:
+            if self._load() is not _Version.FORMAT_5 or self._tag() != FOLDER_TAG:
                 raise _earlier_daemon_error(self._folder)
 
     def copy_into(self, target: sqlite3.Connection) -> None:
@@ -174,7 +180,7 @@ class JournalFile:
         return _Version.ABSENT
 
     def _upgrade(self) -> None:
-        """Bring the journal and the folder to the latest format, unless the daemon of 0.6.0 is using them."""
+        """Bring the journal and the folder to the latest format, unless an earlier release's daemon is using them."""
         if self._load() is not _Version.FORMAT_5:
             # Never open an existing file here: closing it would release this process's SQLite locks.
             with suppress(FileExistsError):
@@ -187,6 +193,8 @@ class JournalFile:
                     return
                 if version is not _Version.FORMAT_5:
                     self._commit_upgrade(connection, version)
+        if self._tag() == _FORMAT_5_TAG and is_locked_by_another(self._folder):
+            return  # The daemon of 0.7.0 reads the tag with the journal, so a new tag would stop all its work.
         self._write_tag()
 
     def _commit_upgrade(self, connection: sqlite3.Connection, version: _Version) -> None:
@@ -222,7 +230,7 @@ class JournalFile:
         return self._has_had_journal() and self._folder.votes.exists()
 
     def _has_had_journal(self) -> bool:
-        return self._tag() in (_FORMAT_4_TAG, FOLDER_TAG)
+        return self._tag() in (_FORMAT_4_TAG, _FORMAT_5_TAG, FOLDER_TAG)
 
     def _tag(self) -> bytes:
         """Raises `NewerFormat`."""
@@ -319,9 +327,18 @@ def _require_checksum(number: int, previous: bytes, content: object, checksum: o
 
 def _fits_format_4(entry: Entry) -> bool:
     """Whether 0.6.0 can decode it."""
+    return _has_kind_up_to(entry, _FORMAT_4_KIND_MAX)
+
+
+def _fits_format_5(entry: Entry) -> bool:
+    """Whether 0.7.0 can decode it."""
+    return isinstance(entry, Derivation | Exclusion | Replacement | Copy) or _has_kind_up_to(entry, _FORMAT_5_KIND_MAX)
+
+
+def _has_kind_up_to(entry: Entry, kind_max: Kind) -> bool:
     if isinstance(entry, Release):
-        return entry.permit.kind <= _FORMAT_4_KIND_MAX
-    return isinstance(entry, Permit | Stop) and entry.name.kind <= _FORMAT_4_KIND_MAX
+        return entry.permit.kind <= kind_max
+    return isinstance(entry, Permit | Stop) and entry.name.kind <= kind_max
 
 
 def _earlier_daemon_error(folder: Folder) -> JournalError:

@@ -1,4 +1,4 @@
-"""The step from folder format 4 to 5, and a folder that has lost its journal."""
+"""The steps from folder formats 4 and 5, and a folder that has lost its journal."""
 
 import os
 from contextlib import contextmanager
@@ -17,6 +17,7 @@ GRANT = Name(Kind.GRANT, "a")
 OFFER = Name(Kind.OFFER, "ada")
 FORMAT_4 = "lepton folder 4\n"
 FORMAT_5 = "lepton folder 5\n"
+FORMAT_6 = "lepton folder 6\n"
 LOSSES = {
     "missing": lambda folder: folder.permits.unlink(),
     "empty": lambda folder: folder.permits.write_bytes(b""),
@@ -67,7 +68,7 @@ def test_upgrade_runs_once(folder):
         JournalFile(folder).create()
     JournalFile(folder).create()
 
-    assert (offers_of(folder), JournalFile(folder).head()[0], folder.format.read_text()) == (1, 2, FORMAT_5)
+    assert (offers_of(folder), JournalFile(folder).head()[0], folder.format.read_text()) == (1, 2, FORMAT_6)
 
 
 @pytest.mark.parametrize("has_tag", [False, True])
@@ -85,7 +86,7 @@ def test_interrupted_upgrade_is_repeated(folder, monkeypatch, has_tag):
 
     JournalFile(folder).create()
 
-    assert (offers_of(folder), folder.format.read_text()) == (1, FORMAT_5)
+    assert (offers_of(folder), folder.format.read_text()) == (1, FORMAT_6)
 
 
 def test_restored_journal_of_format_4_is_upgraded(folder):
@@ -113,6 +114,21 @@ def test_upgrade_waits_for_the_earlier_daemon_but_a_stop_does_not(folder):
     assert [permit.name for permit in JournalFile(folder).read().permits()] == [OFFER]
 
 
+def test_format_5_stays_while_its_daemon_runs(folder):
+    file = JournalFile(folder)
+    file.create()
+    folder.format.write_text(FORMAT_5)
+    with earlier_daemon(folder):
+        file.append(Stop(OFFER))
+        with pytest.raises(JournalError, match="restart the daemon"):
+            file.create()
+        assert folder.format.read_text() == FORMAT_5
+
+    file.create()
+
+    assert ([permit.name for permit in file.read().permits()], folder.format.read_text()) == ([GRANT], FORMAT_6)
+
+
 def test_stop_needs_no_readable_ledger(folder):
     folder.ledger.write_bytes(b"not a database" * 100)
 
@@ -121,7 +137,7 @@ def test_stop_needs_no_readable_ledger(folder):
     assert JournalFile(folder).read().permit(GRANT) is None
 
 
-@pytest.mark.parametrize("tag", [FORMAT_4, FORMAT_5])
+@pytest.mark.parametrize("tag", [FORMAT_4, FORMAT_5, FORMAT_6])
 @pytest.mark.parametrize("loss", LOSSES)
 def test_lost_journal_is_replaced_only_without_the_vote_log(folder, tag, loss):
     folder.format.write_text(tag)
