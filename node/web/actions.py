@@ -1,31 +1,32 @@
 """Form handling: maps dashboard forms to methods of the Python client.
 
-A form posts to `/do/TOPIC.METHOD`, with fields named after the method's arguments. If the client asks for confirmation,
-the prompt is shown with a button that resubmits the fields along with a digest of the prompt. A slow action
-continues behind a page that waits for it, and reloading a page doesn't repeat its action.
+A form posts to `/do/TOPIC.METHOD`, and may have only the fields that the operation's row declares. If the client asks
+for confirmation, the prompt is shown with a button that resubmits the fields along with a digest of the prompt. A slow
+action continues behind a page that waits for it, and reloading a page doesn't repeat its action.
 """
 
 import hashlib
-import inspect
-from collections.abc import Awaitable, Sequence
-from functools import partial
-from typing import Any
+from collections.abc import Awaitable
+from functools import cache, partial
+from typing import Any, NotRequired
 from urllib.parse import parse_qsl, quote, urlencode
 
+from pydantic import ConfigDict, TypeAdapter, ValidationError, with_config
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from node.api import InvalidArgument, Member, Question
+from node.api import InvalidArgument, Question
 from node.api.data_results import Excluded, Removed, exclusion_summary
+from node.api.http.shapes import document
 from node.api.joining import Invited
 from node.api.network import Vote
 from node.api.oversight.purging import summary
 from node.app.operations.table import OPERATIONS, form_actions
-from node.base.errors import EXPLAINED
+from node.base.errors import EXPLAINED, describe_errors
 from node.edge.rpc import AWAITS_SECOND, Outcome
 from node.web.api.calls import CallRefused, Calls, Change, Running
-from node.web.dispatch import Unconfirmed, digest_of, method_of, perform, review_without_paths
+from node.web.dispatch import Unconfirmed, digest_of, perform, review_without_paths
 from node.web.pages import Pages
 from node.web.permissions import Forbidden, require_role, without_paths
 from node.web.remedies import controls_for
@@ -106,7 +107,7 @@ class Actions:
             if action == "agreements.draft" and "document" not in arguments:
                 # The form has a salt before it has a document.
                 arguments.pop("salt", None)
-            outcome = await perform(request, action, arguments, confirmed_digest, remarks, partial(_call, action))
+            outcome = await perform(request, action, _validated(action, arguments), confirmed_digest, remarks)
         except Forbidden:
             raise
         except Unconfirmed as unconfirmed:
@@ -201,27 +202,19 @@ def _deletion_notes(removed: Removed) -> list[str]:
     return notes
 
 
-def _call(action: str, request: Request, member: Member, /, **arguments: Any) -> Any:
-    """Call the client with a form's fields."""
-    method = method_of(member, action)
-    signature = inspect.signature(method)
+def _validated(action: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    """Convert the fields' texts to the types in the operation's row. Raises `InvalidArgument`."""
     try:
-        signature.bind(**arguments)
-        typed = {key: _typed(value, signature.parameters[key].annotation) for key, value in arguments.items()}
-    except (TypeError, ValueError) as error:
-        raise InvalidArgument(f"invalid form fields for {action}: {error}") from error
-    return method(**typed)
+        return _form_type(action).validate_python(arguments)
+    except ValidationError as error:
+        raise InvalidArgument(f"invalid form fields for {action}: {describe_errors(error)[:1000]}") from error
 
 
-def _typed(value: Any, annotation: Any) -> Any:
-    """Convert a field's text to the argument's type. Raises `ValueError`."""
-    if annotation in (int, int | None):
-        return int(value)
-    if annotation == Sequence[int]:
-        if not isinstance(value, list):
-            raise ValueError(f"the name of a list's field must end with {LIST}")
-        return [int(item) for item in value]
-    return value == "yes" if annotation in (bool, bool | None) else value
+@cache
+def _form_type(action: str) -> TypeAdapter[dict[str, Any]]:
+    form = OPERATIONS[action].form_fields()
+    fields = {**form.required, **{name: NotRequired[hint] for name, hint in form.optional.items()}}
+    return TypeAdapter(with_config(ConfigDict(extra="forbid"))(document("Form", fields)))
 
 
 async def form_fields(request: Request) -> list[tuple[str, str]]:

@@ -69,14 +69,6 @@ PUBLIC: Final = frozenset(
 _READS_STUDY: Final = ("studies.get", "studies.file", "stats.list")
 """These need no assignment, but default to an analyst's own study too."""
 
-ARGUMENTS: Final = {
-    "data": "server.files",
-    "allow_without_me": "studies.allow_without",
-    "participants": "jobs.share_model",
-}
-"""Arguments that are an action of their own, whichever method takes them."""
-_FILTER_BY_DATA: Final = ("audit.trail", "audit.export", "requests.list")
-"""Their `data` is the name of a data set, and never a path."""
 PROPOSALS: Final[Mapping[str, Literal["study", "job", "task"]]] = {
     "tasks.run": "task",
     "tasks.retry": "task",
@@ -110,8 +102,8 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
     Raises `Forbidden`, and `InvalidArgument` if an id matches nothing.
     """
     user, member, checked = require_role(request, action), request.app.state.member, dict(arguments or {})
-    for name, needed in ARGUMENTS.items():
-        if checked.get(name) and not user.may(needed) and action not in _FILTER_BY_DATA:
+    for name, needed in OPERATIONS[action].restricted_arguments().items():
+        if checked.get(name) and not user.may(needed):
             raise Forbidden(f"Only an admin may use the option {name.replace('_', '-')}.")
     if not user.may("server.files"):
         if checked.get("file") is not None and not isinstance(checked["file"], Path):

@@ -87,7 +87,12 @@ async def test_each_role_can_submit_only_its_forms():
 
         for role, expected in FORMS.items():
             browser = await signed_in(m1, login, role, roles=[role])
-            statuses = {action: (await browser.open(f"/do/{action}", fields))[0] for action in form_actions()}
+            statuses = {}
+            for action in form_actions():
+                # An assignment is checked only in a valid form.
+                subject = OPERATIONS[action].rule.assigned if role == "analyst" else None
+                sent = {subject: fields[subject]} if subject else fields
+                statuses[action] = (await browser.open(f"/do/{action}", sent))[0]
 
             permitted = {action for action, status in statuses.items() if status != 403}
             assert {action for action in permitted if not action.startswith("approvals.")} == set(expected.split())
@@ -138,13 +143,13 @@ async def test_an_approver_chooses_only_among_registered_data_sets(tmp_path):
 
         for refused in (
             {"study": study, "data": "data/rows.csv"},
-            {"study": study, "data[]": "data/rows.csv"},
             {"study": study, "data@": await upload(both, "rows.csv", rows.read_bytes())},
             {"study": study, "data_set": "unregistered"},
             {"study": study, "data_set": "registered/../../data/rows.csv"},
             {**fields, "allow_without_me": "yes"},
         ):
             assert (await both.open("/do/studies.approve", refused))[0] == 403, refused
+        assert (await both.open("/do/studies.approve", {"study": study, "data[]": "data/rows.csv"}))[0] == 422
         assert (await both.open("/do/studies.propose", {"file": str(m1.folder.settings)}))[0] == 403
         assert "no job begins" in (await both.open("/do/programs.allow", {"which": str(rows.parent)}))[2]
         await confirmed(both, "studies.approve", fields)

@@ -1,8 +1,11 @@
-"""The types and limits of the HTTP API's arguments."""
+"""The types and limits of the HTTP API's arguments and of the dashboard's form fields."""
 
+from pathlib import Path
 from typing import Annotated, Final, Literal
 
-from pydantic import Field
+from pydantic import Field, InstanceOf
+
+from node.app.operations.roles import Needs
 
 WAIT_S_MAX: Final = 40.0
 """The largest `wait_s` that is accepted."""
@@ -19,6 +22,8 @@ ModelName = Annotated[
 Upload = Annotated[str, Field(max_length=64, description="The result of `POST /uploads/NAME`.")]
 Text = Annotated[str, Field(max_length=10_000)]
 Texts = Annotated[list[Text], Field(max_length=10_000)]
+FormFile = InstanceOf[Path] | Text
+"""In a form, an uploaded file or a path on the server. Only an admin may name a path."""
 Number = Annotated[int, Field(ge=0, lt=1 << 63)]
 Level = Text | int
 StudyText = Annotated[str, Field(description="The text of a study file, in TOML.")]
@@ -27,10 +32,12 @@ Spend = Annotated[str, Field(max_length=100, description="In a private study, a 
 ResultFormat = Literal["html", "xlsx", "csv", "svg", "txt", "json"]
 
 APPROVAL_DATA = {
-    "data": Annotated[Text, Field(description="One of the `files` of `data.choices`.")],
+    "data": Annotated[Text, Field(description="One of the `files` of `data.choices`."), Needs("server.files")],
     "data_set": Annotated[Text, Field(description="One of the `data_sets` of `data.choices`.")],
     "basis": Text,
     "comment": Text,
     **dict.fromkeys(("read_as", "missing", "real"), Texts),
 }
 """The arguments that choose the data of an approval."""
+APPROVAL_FILE = {"data": Annotated[FormFile, Needs("server.files")]}
+"""In a form, an approval's data may also be an upload."""

@@ -6,7 +6,7 @@ from pydantic import Field
 
 from node.app.operations.arguments import UPLOADS_MAX, Id, Number, Text, Upload
 from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Rule
-from node.app.operations.row import Method, Operation, Read
+from node.app.operations.row import Form, Method, Operation, Read
 
 _TASK = {"task": Id}
 _LEASE = {"lease": Id}
@@ -105,7 +105,7 @@ ROWS: Final = (
         Method("Remove a waiting task.", "Outcome", {"submission": Id}),
         has_form=True,
     ),
-    Operation("tasks.review", ADMIN, "values", has_form=True),
+    Operation("tasks.review", ADMIN, "values", form=Form({**_TASK, "release": bool}, {"comment": Text})),
     Operation(
         "resources.get",
         EVERYONE,

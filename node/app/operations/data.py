@@ -2,9 +2,9 @@
 
 from typing import Any, Final
 
-from node.app.operations.arguments import APPROVAL_DATA, Id, Number, Text, Texts
+from node.app.operations.arguments import APPROVAL_DATA, FormFile, Id, Number, Text, Texts
 from node.app.operations.roles import ADMIN, APPROVER, EVERYONE, Rule
-from node.app.operations.row import Method, Operation, Read
+from node.app.operations.row import Form, Method, Operation, Read
 
 _LINKAGE = {"linkage": Id}
 _LINKAGE_CHOICES = {"columns": Texts, "name": Text, "ids_max": Number | None, "read_as": Texts, "comment": Text}
@@ -25,10 +25,22 @@ ROWS: Final = (
     ),
     # Seeing the notes about this member's rows.
     Operation("data.notes", APPROVER, "values"),
-    Operation("data.add", ADMIN, "values", has_form=True),
-    Operation("data.rebuild", ADMIN, "values", has_form=True),
+    Operation(
+        "data.add",
+        ADMIN,
+        "values",
+        form=Form(
+            {"path": FormFile, "name": Text, "label": Text, "purpose": Text}, {"read_as": Texts, "accept_header": bool}
+        ),
+    ),
+    Operation("data.rebuild", ADMIN, "values", form=Form(optional={"names": Texts | Text})),
     Operation("data.lineage", Rule(("auditor", "approver")), "records"),
-    Operation("data.exclude", ADMIN, "values", has_form=True),
+    Operation(
+        "data.exclude",
+        ADMIN,
+        "values",
+        form=Form({"name": Text, "column": Text, "ids": list[Text]}, {"read_as": Texts, "also": Texts}),
+    ),
     Operation(
         "data.list",
         ADMIN,

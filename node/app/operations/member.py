@@ -2,9 +2,9 @@
 
 from typing import Any, Final
 
-from node.app.operations.arguments import Id, Number, Text
+from node.app.operations.arguments import FormFile, Id, Number, Text
 from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Rule
-from node.app.operations.row import Method, Operation, Read, on_client
+from node.app.operations.row import Form, Method, Operation, Read, on_client
 
 _TRAIL_FILTERS = dict.fromkeys(("data", "person", "org", "since", "until"), Text)
 
@@ -36,7 +36,7 @@ ROWS: Final = (
             {"subject": Id},
             {"dry_run": bool},
         ),
-        has_form=True,
+        form=Form(optional={"wait": bool}, extends_http=True),
         commands=("purge",),
     ),
     on_client("member.logout", "logout"),
@@ -69,10 +69,10 @@ ROWS: Final = (
     Operation(
         "audit.export", Rule(("auditor",)), "records", Read("The audit trail as CSV.", bytes, optional=_TRAIL_FILTERS)
     ),
-    Operation("network.invite", ADMIN, "ledger", has_form=True),
-    Operation("network.admit", ADMIN, "ledger", has_form=True),
-    Operation("network.support", ADMIN, "ledger", has_form=True),
-    Operation("network.withdraw", ADMIN, "ledger", has_form=True),
-    Operation("network.suspend", ADMIN, "ledger", has_form=True),
-    Operation("network.remove", ADMIN, "ledger", has_form=True),
+    Operation("network.invite", ADMIN, "ledger", form=Form(optional={"days": Number})),
+    Operation("network.admit", ADMIN, "ledger", form=Form({"card": FormFile})),
+    Operation("network.support", ADMIN, "ledger", form=Form({"motion": Id})),
+    Operation("network.withdraw", ADMIN, "ledger", form=Form({"motion": Id})),
+    Operation("network.suspend", ADMIN, "ledger", form=Form({"org": Text})),
+    Operation("network.remove", ADMIN, "ledger", form=Form({"org": Text})),
 )

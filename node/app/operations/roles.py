@@ -18,6 +18,13 @@ class Rule:
     """Analysts may too, if they are assigned to what the argument of this name refers to."""
 
 
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """In `Annotated`, marks an argument that a user may set only if it may also perform this operation."""
+
+    operation: str
+
+
 EVERYONE: Final = Rule(ROLES)
 ADMIN: Final = Rule()
 ANALYST: Final = Rule(("analyst",))

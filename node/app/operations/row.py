@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Literal
 
-from node.app.operations.roles import Rule
+from node.app.operations.roles import Needs, Rule
 
 Releases = Literal["nothing", "ledger", "records", "metrics", "results", "values"]
 """The most that an operation gives out. A reply adds more only for users who may perform the one that declares it.
@@ -39,6 +39,16 @@ class Read(Method):
 
 
 @dataclass(frozen=True, slots=True)
+class Form:
+    """The fields of a dashboard form that differ from the arguments in the HTTP API. Only these fields exist."""
+
+    required: Mapping[str, Any] = field(default_factory=dict)
+    optional: Mapping[str, Any] = field(default_factory=dict)
+    extends_http: bool = False
+    """Whether the form also has the HTTP API's other arguments."""
+
+
+@dataclass(frozen=True, slots=True)
 class Operation:
     """Who may do something, what that releases, and which interfaces offer it."""
 
@@ -50,13 +60,33 @@ class Operation:
     http: Method | None = None
     _: KW_ONLY
     has_form: bool = False
-    """Whether the dashboard accepts a form for it."""
+    """Whether the dashboard accepts a form whose fields are the arguments of `http`."""
+    form: Form | None = None
+    """Instead of `has_form`, a form with other fields."""
     is_two_person: bool = False
     """Whether, with two approvers, confirming it may publish nothing yet."""
     commands: tuple[str, ...] = ()
     """Its commands that work with `--remote`. A command that no row lists needs the server."""
     needs_complete: bool = False
     """Whether the small client lacks it, such as because it runs a model or verifies signatures."""
+
+    def form_fields(self) -> Form:
+        """All fields of its form."""
+        form = self.form or Form(extends_http=True)
+        if self.http is None or not form.extends_http:
+            return form
+        return Form({**self.http.required, **form.required}, {**self.http.optional, **form.optional})
+
+    def restricted_arguments(self) -> dict[str, str]:
+        """Each argument that is marked with `Needs`, and the operation that it needs."""
+        declared = [each for each in (self.http, self.form) if each is not None]
+        return {
+            name: mark.operation
+            for each in declared
+            for name, hint in (*each.required.items(), *each.optional.items())
+            for mark in getattr(hint, "__metadata__", ())
+            if isinstance(mark, Needs)
+        }
 
 
 def on_client(name: str, *commands: str, needs_complete: bool = False) -> Operation:

@@ -4,9 +4,9 @@ from typing import Annotated, Any, Final
 
 from pydantic import Field
 
-from node.app.operations.arguments import Id, Number, Text, Texts
+from node.app.operations.arguments import FormFile, Id, Number, Text, Texts
 from node.app.operations.roles import ADMIN, APPROVER, EVERYONE
-from node.app.operations.row import Method, Operation, Read, on_client
+from node.app.operations.row import Form, Method, Operation, Read, on_client
 
 _AGREEMENT = {"agreement": Id}
 _REQUEST = {"request": Id}
@@ -17,6 +17,7 @@ _DOCUMENT = {
     "document_sha256": Annotated[Text, Field(description="The SHA-256 of the cited document, in hexadecimal.")],
     "salt": Text,
 }
+_DOCUMENT_FILE = {"document": FormFile}
 _VERSIONS = Annotated[list[Number | Text], Field(max_length=10_000, description="Numbers, or `OWNER/NAME@NUMBER`.")]
 _GRANT_TERMS = {
     "versions": Annotated[list[Number], Field(max_length=10_000)],
@@ -51,7 +52,7 @@ _AGREEMENTS: Final = (
             {"title": Text, "until": Text, **dict.fromkeys(("parties", "data", "purposes", "operations"), Texts)},
             {"conditions": Text, "versions": _VERSIONS, "beneficiaries": Texts, **_DOCUMENT},
         ),
-        has_form=True,
+        form=Form(optional=_DOCUMENT_FILE, extends_http=True),
         is_two_person=True,
         commands=("agreement draft",),
     ),
@@ -60,7 +61,7 @@ _AGREEMENTS: Final = (
         ADMIN,
         "ledger",
         Method("Sign an agreement.", "Outcome", _AGREEMENT, {"comment": Text, **_DOCUMENT}),
-        has_form=True,
+        form=Form(optional=_DOCUMENT_FILE, extends_http=True),
         is_two_person=True,
         commands=("agreement sign",),
     ),
@@ -69,7 +70,7 @@ _AGREEMENTS: Final = (
         ADMIN,
         "ledger",
         Read("An agreement, after checking that it cites this document.", "Agreement", _AGREEMENT, _DOCUMENT),
-        has_form=True,
+        form=Form(optional=_DOCUMENT_FILE, extends_http=True),
     ),
     Operation(
         "agreements.withdraw",

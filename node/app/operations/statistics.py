@@ -7,6 +7,8 @@ from pydantic import Field
 from node.analytics.spec.kinds import KINDS, QueryKind
 from node.app.operations.arguments import (
     APPROVAL_DATA,
+    APPROVAL_FILE,
+    FormFile,
     Id,
     Number,
     ResultFormat,
@@ -16,13 +18,14 @@ from node.app.operations.arguments import (
     Texts,
     WaitS,
 )
-from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Rule
-from node.app.operations.row import Method, Operation, Read, on_client
+from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Needs, Rule
+from node.app.operations.row import Form, Method, Operation, Read, on_client
 
 QUERIES: Final = tuple(f"stats.{kind}" for kind in KINDS)
 
 _STUDY = {"study": Id}
 _QUERY = {"query": Id}
+_WITHOUT_ME = {"allow_without_me": Annotated[bool, Needs("studies.allow_without")]}
 _STUDY_DATA = {
     **APPROVAL_DATA,
     **dict.fromkeys(("omit", "drop_incomplete", "drop_undeclared", "include"), Texts),
@@ -74,7 +77,7 @@ ROWS: Final = (
         ANALYST,
         "ledger",
         Method("Propose a study, permanently and to all members.", "Outcome", {"text": StudyText}),
-        has_form=True,
+        form=Form({"file": FormFile}),
         commands=("study propose",),
     ),
     Operation(
@@ -108,8 +111,8 @@ ROWS: Final = (
         "studies.approve",
         APPROVER,
         "values",
-        Method("Approve a study.", "Outcome", _STUDY, {**_STUDY_DATA, "allow_without_me": bool}),
-        has_form=True,
+        Method("Approve a study.", "Outcome", _STUDY, {**_STUDY_DATA, **_WITHOUT_ME}),
+        form=Form(optional=APPROVAL_FILE, extends_http=True),
         is_two_person=True,
         commands=("study approve",),
     ),
@@ -125,7 +128,7 @@ ROWS: Final = (
         "studies.withdraw",
         APPROVER,
         "records",
-        Method("End a study.", "Outcome", _STUDY, {"why": Text, "with_derived": bool, "allow_without_me": bool}),
+        Method("End a study.", "Outcome", _STUDY, {"why": Text, "with_derived": bool, **_WITHOUT_ME}),
         has_form=True,
         commands=("study withdraw",),
     ),

@@ -18,7 +18,7 @@ def http_methods() -> list[str]:
 
 def form_actions() -> list[str]:
     """The operations for which the dashboard accepts a form."""
-    return [row.name for row in _ROWS if row.has_form]
+    return [row.name for row in _ROWS if row.has_form or row.form is not None]
 
 
 def remote_commands(*, small_client: bool = False) -> dict[str, list[str]]:

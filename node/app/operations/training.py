@@ -4,9 +4,20 @@ from typing import Annotated, Any, Final
 
 from pydantic import Field
 
-from node.app.operations.arguments import APPROVAL_DATA, UPLOADS_MAX, Id, ModelName, Number, Text, Texts, Upload
-from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Rule
-from node.app.operations.row import Method, Operation, Read, on_client
+from node.app.operations.arguments import (
+    APPROVAL_DATA,
+    APPROVAL_FILE,
+    UPLOADS_MAX,
+    FormFile,
+    Id,
+    ModelName,
+    Number,
+    Text,
+    Texts,
+    Upload,
+)
+from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Needs, Rule
+from node.app.operations.row import Form, Method, Operation, Read, on_client
 
 _JOB = {"job": Id}
 
@@ -35,7 +46,7 @@ ROWS: Final = (
             {"job": Annotated[dict[str, Any], Field(description="The job file. A program has `source`, not `file`.")]},
             {"start": Upload | None, "files": Annotated[list[Upload], Field(max_length=UPLOADS_MAX)]},
         ),
-        has_form=True,
+        form=Form({"file": FormFile}),
         commands=("job propose",),
         needs_complete=True,
     ),
@@ -47,7 +58,7 @@ ROWS: Final = (
             "Propose a job that resumes from a finished job's model.",
             "Outcome",
             _JOB,
-            {"rounds": Number | None, "participants": Texts, "without": Texts},
+            {"rounds": Number | None, "participants": Annotated[Texts, Needs("jobs.share_model")], "without": Texts},
         ),
         has_form=True,
         commands=("job continue",),
@@ -75,7 +86,7 @@ ROWS: Final = (
             _JOB,
             {**APPROVAL_DATA, "accept_range": Texts, "unit": Text, "environment": Text, "ask": bool},
         ),
-        has_form=True,
+        form=Form(optional=APPROVAL_FILE, extends_http=True),
         is_two_person=True,
         commands=("job approve",),
     ),
@@ -140,7 +151,7 @@ ROWS: Final = (
         APPROVER,
         "ledger",
         Method("Let any job run this job's program here.", "Program", _JOB),
-        has_form=True,
+        form=Form({"which": Text}),
         commands=("program allow",),
     ),
     on_client("programs.new", "program new", needs_complete=True),
@@ -159,7 +170,7 @@ ROWS: Final = (
         Read("A model's file.", bytes, {"model": ModelName}),
         commands=("model download",),
     ),
-    Operation("models.restore", Rule(assigned="model"), "results", has_form=True),
+    Operation("models.restore", Rule(assigned="model"), "results", form=Form({"model": ModelName})),
     on_client("models.show", "model show"),
     on_client("models.export", "model export", needs_complete=True),
     on_client("models.predict", "model predict", needs_complete=True),
