@@ -70,14 +70,14 @@ class AmountSpec(BaseModel):
 
 
 class MemberLimit(BaseModel):
-    """The most that one member may hold in all its leases together. An omitted field is limited only by the offer."""
+    """The most that one member may hold in all its leases together. An omitted amount defaults to the offer's."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     cpu: Annotated[int, Field(ge=0)] | None = None
     """Cores."""
     memory: str | None = None
-    """Memory, such as `16 GB`."""
+    """Memory, such as `16 GB`. Default: the same share of the offer's memory as `cpu` is of its cores."""
     gpu: Annotated[int, Field(ge=0)] | None = None
     """GPUs."""
     storage: str | None = None
@@ -85,9 +85,16 @@ class MemberLimit(BaseModel):
 
     def within(self, total: Amount) -> Amount:
         """The limit in ledger units, for an offer of this total."""
+        cpu = total.cpu if self.cpu is None else self.cpu
+        memory_mb = total.memory_mb
+        if self.memory is not None:
+            memory_mb = size_mb(self.memory)
+        elif cpu < total.cpu:
+            # A member that held all the memory would make the other cores useless.
+            memory_mb = total.memory_mb * cpu // total.cpu
         return Amount(
-            total.cpu if self.cpu is None else self.cpu,
-            total.memory_mb if self.memory is None else size_mb(self.memory),
+            cpu,
+            memory_mb,
             total.gpu if self.gpu is None else self.gpu,
             total.storage_mb if self.storage is None else size_mb(self.storage),
         )

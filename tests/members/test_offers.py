@@ -188,7 +188,7 @@ def is_busy(member):
 
 
 async def test_holder_sees_the_load_of_its_lease_within_the_limit_per_member(tmp_path, offer_file, monkeypatch):
-    offer_file.write_text('cpu = 2\nmemory = "4 GB"\nper_member = { cpu = 1 }\n')
+    offer_file.write_text('cpu = 2\nmemory = "4 GB"\nper_member = { cpu = 1, memory = "4 GB" }\n')
     (tmp_path / "busy.py").write_text(BUSY)
     # The item fits only into the lease, not into the rest of the offer.
     (tmp_path / "task.toml").write_text('program = "busy.py"\nsplit = 1\nneeds = { memory = "2 GB" }\n')
