@@ -11,7 +11,6 @@ Rules:
 
 import asyncio
 import os
-import shutil
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -28,6 +27,7 @@ from node.app.daemon.shared_store import SharedStore, shared_sizes
 from node.app.folder.settings import Folder
 from node.app.text.member_lists import some_of
 from node.base.atomic_files import atomic_write
+from node.base.free_space import require_space
 from node.base.messages import Message
 from node.base.ports import BadChunk, BulkRefused, StateReader, Writes
 from node.base.sandbox.bundle import SOURCE_BYTES_MAX
@@ -44,8 +44,6 @@ from node.ledger.contracts.training import JobState, JobView
 
 REFUSED_MS: Final = 3_000
 """How long to keep asking members that are offline or refuse."""
-FREE_BYTES_MIN: Final = 256 << 20
-"""The disk space that a download must leave for the ledger."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,12 +125,12 @@ class JobFiles(Capability):
                 raise OperatorRefusal("this member no longer has the job's shared files; propose the job again")
             path = await asyncio.to_thread(self._store.make_folder, job.id) / digest.hex()
             if (size := sizes[digest.hex()]) is None:
-                source = File(JobFileRequest(job.id, digest, 0, 1), digest, SOURCE_BYTES_MAX)
+                source = File(JobFileRequest(job.id, digest, 0, 1), digest, SOURCE_BYTES_MAX, folder=path.parent)
                 await self._download(job, digest, source)
                 with atomic_write(path) as file:
                     await asyncio.to_thread(file.write, source.content)
                 return
-            _require_space(path.parent, size)
+            await asyncio.to_thread(require_space, path.parent, size)
             with atomic_write(path) as file:
                 await self._download(job, digest, _Download(job.id, digest, size, Path(file.name)))
                 if await asyncio.to_thread(digest_of, Path(file.name)) != digest.hex():
@@ -260,11 +258,6 @@ def _why_unobtainable(job: JobView, digest: Digest, holders: Sequence[OrgId], re
         f"cannot download the job's files from {job.proposer} ({cause}); only the proposer serves them, so try again "
         "when it is online, or put copies in the `files` folder under [learning] in node.toml"
     )
-
-
-def _require_space(folder: Path, size: int) -> None:
-    if size + FREE_BYTES_MIN > (free := shutil.disk_usage(folder).free):
-        raise OperatorRefusal(f"the job's file has {size >> 20} MiB, but {folder} has only {free >> 20} MiB free")
 
 
 def _chunk_count(size: int) -> int:

@@ -1,11 +1,10 @@
 """Tells an approver how much disk space and traffic a large job needs, and refuses one that cannot fit."""
 
-import shutil
 from typing import Final
 
-from node.app.daemon.job_files import FREE_BYTES_MIN
 from node.app.folder.settings import Folder
 from node.app.text.units import format_mb
+from node.base.free_space import available_bytes
 from node.base.messages import Message
 from node.engine.training.footprint import declared_bytes, footprint
 from node.learning.spec.job import JobSpec
@@ -47,8 +46,7 @@ def why_no_space(job: JobView, keep: int, folder: Folder) -> str | None:
         return None
     needed = footprint(job, keep).disk_bytes
     # The models may have a volume of their own.
-    free = shutil.disk_usage(folder.models if folder.models.exists() else folder.root).free
-    available = max(free - FREE_BYTES_MIN, 0)
+    available = available_bytes(folder.models)
     if needed <= available:
         return None
     return Message.error(

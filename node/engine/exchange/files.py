@@ -15,6 +15,7 @@ from typing import IO, Any, NoReturn
 from node.base.buffers.mapped import view_of
 from node.base.buffers.storage import stays_on_disk
 from node.base.buffers.views import Buffer
+from node.base.free_space import require_space
 from node.base.ports import BadChunk, LinkError
 from node.base.types import Digest
 from node.engine.exchange.requests import PIECE_BYTES
@@ -84,8 +85,8 @@ class File:
     ) -> None:
         """`request_from` makes the request for the rest of the file from an offset. Without it, nothing is resumed.
 
-        For an offset at or past the end, the server must send one byte. With a `folder`, a large model goes to a
-        nameless file there instead of memory.
+        For an offset at or past the end, the server must send one byte. `folder` is where the file will be stored.
+        The download raises `NoSpace` if it doesn't fit there, and a large model goes to a nameless file there.
         """
         self.missing = () if digest == hashlib.sha256().digest() else (0,)
         """An empty file needs no download."""
@@ -93,7 +94,7 @@ class File:
         self._request_from = request_from
         self._digest = digest
         self._bytes_max = bytes_max
-        self._folder = folder if stays_on_disk(bytes_max) else None
+        self._folder = folder
         self._discard()
 
     @property
@@ -118,7 +119,7 @@ class File:
             self._reject(f"the file is larger than {self._bytes_max} bytes")
         # A cancellation must leave the hash and the content in step.
         state = self._hash.copy()
-        await asyncio.to_thread(state.update, message)
+        await asyncio.to_thread(self._admit, state, message)
         await self._content.write(self._size, message)
         self._hash = state
         self._size += len(message)
@@ -128,8 +129,18 @@ class File:
             self._reject("the file does not match its digest")
         return is_complete
 
+    def _admit(self, state: "hashlib._Hash", message: bytes | memoryview) -> None:
+        """Hash a message if there is space to store the file so far. Blocking."""
+        if self._folder is not None:
+            # A nameless file is copied when it is stored, so its size counts again too.
+            require_space(self._folder, self._size + len(message))
+        state.update(message)
+
     def _discard(self) -> None:
-        self._content = _InMemory() if self._folder is None else _OnDisk(self._folder)
+        if self._folder is not None and stays_on_disk(self._bytes_max):
+            self._content = _OnDisk(self._folder)
+        else:
+            self._content = _InMemory()
         self._hash = hashlib.sha256()
         self._size = 0
         self._is_resumed = False

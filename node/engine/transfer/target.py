@@ -4,11 +4,14 @@ import asyncio
 import weakref
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import ParamSpec, TypeVar
 
+from node.base.free_space import require_space
 from node.base.ports import BadChunk
 from node.base.types import Digest, OrgId
 from node.edge.vault import ChunkStorage, sealed_bytes_max
+from node.edge.vault.places import is_url
 from node.engine.exchange import PIECE_BYTES, Search
 from node.engine.transfer.requests import ChunksRequest, Claim
 
@@ -52,13 +55,19 @@ class DownloadTarget:
         chunk = b"".join((*self._manifest_parts, message)) if index == 0 and self._manifest_parts else message
         if len(chunk) > sealed_bytes_max(index):
             raise BadChunk(f"the chunk is larger than {sealed_bytes_max(index)} bytes")
-        if await run_to_completion(self._place.put_if_valid, self.digests[index], chunk):
+        if await run_to_completion(self._store, self.digests[index], chunk):
             self._received.add(index)
             return True
         if index or len(message) != PIECE_BYTES:
             raise BadChunk("the chunk does not match the fingerprint on the ledger")
         self._manifest_parts.append(bytes(message))
         return False
+
+    def _store(self, digest: Digest, chunk: bytes | memoryview) -> bool:
+        """Store a chunk if it matches the digest. Blocks, and raises `OSError`."""
+        if not is_url(self._place.url):
+            require_space(Path(self._place.url), len(chunk))
+        return self._place.put_if_valid(digest, chunk)
 
 
 async def run_to_completion(store: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
