@@ -249,7 +249,7 @@ async def test_added_export_is_named_when_added_and_when_its_original_is_removed
             await member.data.remove("m1/cohort")
 
     assert fields(notes, "derived-version-remains", "name", "data") == [("fetched", "m1/cohort")]
-    assert fields(notes, "copy-loses-limits", "name", "data") == [("derived", "m1/cohort"), ("fetched", "m1/cohort")]
+    assert fields(notes, "copy-loses-limits", "name", "data") == [("fetched", "m1/cohort")]
 
 
 @pytest.mark.tier("release")

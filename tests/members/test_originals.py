@@ -7,8 +7,7 @@ import pytest
 from pyarrow import parquet
 from typer.testing import CliRunner
 
-from node.app.consent.datasets.exclusions import require_no_retired_copy
-from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy
+from node.app.consent.datasets.copies import identity_of
 from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.core.permits import Kind
@@ -42,7 +41,7 @@ async def test_a_budget_and_an_opt_out_stop_the_use_of_the_original(tmp_path, na
         await member.data.add(original, "rows", **DESCRIPTION)
         approved = await net.propose()
         await net.approve("m1", f"data/{name}")
-        vault = held_vault(m1)
+        rows = m1.up._gate.rows
 
         await member.privacy.set_budget("rows", epsilon=8)
 
@@ -50,9 +49,9 @@ async def test_a_budget_and_an_opt_out_stop_the_use_of_the_original(tmp_path, na
         with pytest.raises(OperatorRefusal, match="a copy of m1/rows, which has a privacy budget"):
             await net.approve("m1", f"data/{name}")
         with pytest.raises(LearnerError, match="a copy of m1/rows"):
-            require_no_budgeted_copy(tmp_path / "copied", {"m1/rows"}, vault)
-        require_no_budgeted_copy(other, {"m1/rows"}, vault)
-        require_no_budgeted_copy(original, {"m1/other"}, vault)
+            await rows.require_no_bypass(tmp_path / "copied", ())
+        await rows.require_no_bypass(other, ())
+        await rows.require_no_bypass(original, ["m1/rows"])
 
         excluded = await member.data.exclude("rows", column="id", ids=["003"])
 
@@ -61,12 +60,12 @@ async def test_a_budget_and_an_opt_out_stop_the_use_of_the_original(tmp_path, na
         with pytest.raises(OperatorRefusal, match="still has persons who were excluded from rows"):
             await net.approve("m1", f"data/{name}")
         with pytest.raises(LearnerError, match="excluded from rows"):
-            require_no_retired_copy(tmp_path / "copied", vault)
-        require_no_retired_copy(other, vault)
+            await rows.require_no_bypass(tmp_path / "copied", ())
+        await rows.require_no_bypass(other, ())
         # A later export still has the person, who is left out as it is added.
         await member.data.add(other, "rows", **DESCRIPTION)
         with pytest.raises(LearnerError, match="excluded from rows"):
-            require_no_retired_copy(other, vault)
+            await rows.require_no_bypass(other, ())
 
 
 async def test_an_opt_out_in_a_hidden_row_stops_the_use_of_the_workbook(tmp_path):
@@ -88,7 +87,7 @@ async def test_an_opt_out_in_a_hidden_row_stops_the_use_of_the_workbook(tmp_path
             await net.approve("m1", "data/rows.xlsx")
         await member.data.add(later, "rows", read_as=["visible-rows"], **DESCRIPTION)
         with pytest.raises(LearnerError, match="excluded from rows"):
-            require_no_retired_copy(later, held_vault(m1))
+            await m1.up._gate.rows.require_no_bypass(later, ())
 
 
 async def test_the_command_line_and_the_dashboard_add_the_chosen_rows_of_a_workbook(tmp_path, monkeypatch):
@@ -109,5 +108,4 @@ async def test_the_command_line_and_the_dashboard_add_the_chosen_rows_of_a_workb
         for name in ("typed", "uploaded"):
             with vault.open(vault.records.version(name)) as file:
                 assert parquet.read_table(file).to_pydict() == {"age": [40, 42]}
-            with pytest.raises(LearnerError, match=f"a copy of m1/{name}"):
-                require_no_budgeted_copy(path, {f"m1/{name}"}, vault)
+            assert identity_of(path) in vault.originals.of_data_set(name)

@@ -106,8 +106,8 @@ async def register_version(
 
 
 def _lost_limits(vault: Vault, added: Version) -> Iterator[str]:
-    """A derived or fetched data set is bound by its sources, but an export that is added again has none."""
-    bound = [each for each in vault.look()[0] if each.received is not None or each.name in vault.derived]
+    """A fetched data set is bound by its grant, but an export that is added again has none."""
+    bound = [each for each in vault.look()[0] if each.received is not None]
     if all(each.plain_bytes != added.plain_bytes for each in bound):
         return
     for data in sorted({each.data for _, each in versions_among(vault, bound, identities_of(vault, [added]))}):

@@ -31,6 +31,7 @@ from node.api.exclusions.stopped_versions import StoppedVersions, enforce_stop, 
 from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.lineage import lineage_of
+from node.app.folder.restores import is_restored, restore_id
 from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
 from node.base.messages import Message
@@ -118,11 +119,14 @@ async def resume(session: Session, name: str) -> None:
     name = name.removeprefix(f"{session.settings.org}/")
     data = f"{session.settings.org}/{name}"
     await run_in_thread(lambda: check_for_losses(vault, folder, name, registered_versions(folder, data)))
-    if name not in vault.pauses.names():
+    missing = vault.pauses.missing(name)
+    if vault.records.numbers(name) and await run_in_thread(lambda: is_restored(folder)):
+        # This ends the pause only for commands. The daemon waits for a new block in any case.
+        missing[restore_id(folder)] = "any change since the backup"
+    if not missing:
         raise InvalidArgument(
             Message.of("{name} is not a paused data set of this member; to see those, run: {lepton status}", name=name)
         )
-    missing = vault.pauses.missing(name)
     descriptions = sorted(missing.values())
     words = f"Confirm that no exclusion from {name} is missing? If one is, persons who opted out are used again."
     session.confirm(Question(words=words, notes=tuple(f"The vault lacks {text}." for text in descriptions)))

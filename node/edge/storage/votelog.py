@@ -46,6 +46,7 @@ PREALLOCATE_BYTES = 256 << 10
 file system metadata needs updating.
 """
 _NO_FILE = -1
+_SILENCE_FRAME_BYTES_MAX = 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,6 +225,19 @@ def check_vote_log_format(path: Path) -> None:
     """Raise `NewerFormat` if a newer release wrote the log, which may be in use. Raises `OSError`."""
     with path.open("rb") as file:
         check_tag(path, file.read(_HEAD_BYTES), _TAG)
+
+
+def read_silence(path: Path) -> Silence | None:
+    """The stored silence of a log that may be in use; None if it is missing. Raises `OSError`, as `StoreDamaged`."""
+    try:
+        with path.open("rb") as file:
+            start = file.read(_HEAD_BYTES + _SILENCE_FRAME_BYTES_MAX)
+    except FileNotFoundError:
+        return None
+    try:
+        return decode(Silence, _frame_at(start, _HEAD_BYTES) or b"")
+    except DecodeError as error:
+        raise StoreDamaged(f"{path} has a damaged header: {_ADVICE}") from error
 
 
 def verify_vote_log(path: Path, chain: Digest) -> None:

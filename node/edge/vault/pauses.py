@@ -17,7 +17,7 @@ _SETTLED = ".settled"
 
 
 class Pauses:
-    """A change is named by a version's fingerprint, or by the digest of a line of the audit trail."""
+    """A change is named by a version's fingerprint, the digest of a line of the audit trail, or a restore's id."""
 
     def __init__(self, vault: Path, write: WriteFile) -> None:
         self._folder = vault / PAUSES
@@ -59,6 +59,10 @@ class Pauses:
     def settle(self, name: str, change: Digest) -> None:
         """Let this change no longer pause the data set."""
         self._create(name, f"{change.hex()}{_SETTLED}", "")
+
+    def is_settled(self, name: str, change: Digest) -> bool:
+        """Whether `settle` was called for this change."""
+        return (self._folder / name / f"{change.hex()}{_SETTLED}").exists()
 
     def _create(self, name: str, file_name: str, text: str) -> None:
         path = self._folder / name / file_name

@@ -16,11 +16,13 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.app.consent.datasets.exclusions import require_no_blocked_descendant, require_no_retired_copy, zeroed_hints
+from node.app.consent.datasets.exclusions import zeroed_hints
+from node.app.consent.datasets.file_status import file_status
 from node.app.consent.datasets.lineage import retiring_data_set
 from node.app.consent.datasets.memory_folders import memory_folder
-from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy, why_inconsistent
+from node.app.consent.datasets.privacy_checks import why_inconsistent
 from node.app.consent.datasets.rewritten import why_not_cellwise
+from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.approvals import (
     OTHER_TERMS,
     approval_in,
@@ -30,7 +32,7 @@ from node.app.consent.entries.approvals import (
     terms_of,
 )
 from node.app.consent.entries.reapprovals import is_unconfirmed
-from node.app.consent.entries.shown import ADOPTED, Shown
+from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.gate import Gate
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.folder.commitments import (
@@ -38,6 +40,7 @@ from node.app.folder.commitments import (
 )
 from node.app.folder.selections import SelectedDataSet, Selection, require_unchanged
 from node.app.folder.settings import Folder
+from node.app.folder.stored_ledger import stored_ledger
 from node.base.machine import memory_file, seal_memory_file
 from node.base.ml.ports import LearnerError
 from node.base.ports import Entropy, StateReader
@@ -183,32 +186,20 @@ class ApprovedRows:
         return path, selection.read_as
 
     async def require_no_bypass(self, path: Path, declared: Sequence[str], advice: str = "") -> None:
-        """Raise `LearnerError` if the file is a copy of this member's budgeted data, and no budget is charged for it.
+        """Raise `LearnerError` if the file or folder has a copy of a version that a job or study could not use.
 
-        The same goes for a copy of a table from which persons were excluded. `declared` are the data sets that the
-        approval names. Raises `OSError`.
+        `declared` are the data sets whose budgets the approval charges. Raises `OSError`.
         """
-        if has_exclusions(self._folder.vault):
-            await asyncio.to_thread(lambda: require_no_retired_copy(path, self._vault()))
-        if self._gate.journal.read().lineage.derived():
-            await asyncio.to_thread(
-                lambda: require_no_blocked_descendant(path, declared, self._vault(), self._folder, self._org)
-            )
-        units = {data: privacy.unit_of(self._state, data) for data in privacy.budgeted(self._state, self._org)}
-        decided = set()
-        for budget in self._gate.journal.read().permits(Kind.BUDGET):
-            if budget.limit is not None:
-                units[budget.data[0]] = budget.unit
-                if budget.terms != ADOPTED:
-                    decided.add(budget.data[0])
-        budgeted = set(units).difference(declared)
-        # A budget that only the ledger has set may be forged, so it cannot stand in for another.
-        if charged := decided.intersection(declared):
-            # A charge in one unit is no guarantee for the persons of a copy whose budget has another.
-            covered = {None, *(units[data] for data in charged)}
-            budgeted = {data for data in budgeted if units[data] not in covered}
-        if budgeted:
-            await asyncio.to_thread(lambda: require_no_budgeted_copy(path, budgeted, self._vault(), advice))
+
+        def find_status() -> DataStatus:
+            with stored_ledger(self._folder) as state:
+                return file_status(Statuses(self._folder, self._org, state), self._vault(), path, declared, advice)
+
+        if not has_exclusions(self._folder.vault) and not Statuses(self._folder, self._org, self._state).restricted():
+            return
+        status = await asyncio.to_thread(find_status)
+        if not status.is_usable:
+            raise LearnerError(status.reason)
 
     async def require_not_rewritten(self, chosen: SelectedDataSet) -> None:
         """Raise `LearnerError` if a private study cannot use this version. Raises `OSError`."""

@@ -8,20 +8,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
-from node.app.consent.datasets.copies import Entry, content_digest, entries_of, find_copy
-from node.app.consent.datasets.lineage import lineage_of
-from node.app.consent.datasets.status import Action, Statuses
+from node.app.consent.datasets.copies import content_digest
 from node.app.consent.entries.approvals import approved_files
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.commitments import file_commitment, folder_commitment
 from node.app.folder.settings import Folder
-from node.app.folder.stored_ledger import stored_ledger
 from node.base.limits import GROUP_IDS
-from node.base.ml.ports import LearnerError
 from node.base.read_hints import ZEROED
-from node.base.sandbox.data_folder import DataFolderError
-from node.base.types import Digest, OrgId
-from node.core.permits.status import any_of
+from node.base.types import Digest
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.exclusions import Filtered
 from node.edge.vault.originals import Identity
@@ -74,50 +68,6 @@ def ruled_out(vault: Vault, sizes: Collection[int], *, only_certain: bool = Fals
     return causes
 
 
-def require_no_retired_copy(path: Path, vault: Vault) -> None:
-    """Raise `LearnerError` if the file or folder contains a table from which persons were or may be excluded."""
-    try:
-        entries = entries_of(path)
-        retired = ruled_out(vault, {size for size, _ in entries})
-        _require_no_paused_copy(entries, vault)
-        copy = find_copy(entries, retired)
-    except (DataFolderError, VaultError) as error:
-        raise LearnerError(f"cannot check the data for excluded persons: {error}") from error
-    if copy is not None:
-        name = retired[copy]
-        raise LearnerError(f"the data still has persons who were excluded from {name}; use --dataset {name}")
-
-
-def require_no_blocked_descendant(
-    path: Path, declared: Collection[str], vault: Vault, folder: Folder, org: OrgId
-) -> None:
-    """Raise `LearnerError` if the file or folder contains a derived version that a job or study could not use."""
-    lineage = lineage_of(folder)
-    # A deduplication that found nothing can have the very content of its source.
-    others = set(lineage.derived()).difference(lineage.descendants(declared))
-    derived = [each for each in vault.records.history() if vault.full_name(each.name) in others]
-    status_of = {}
-    with stored_ledger(folder) as state:
-        statuses = Statuses(folder, org, state)
-        for each in derived:
-            # Removing a version does not forbid its copies, but its sources still can.
-            root = each.root if isinstance(each, Version) else None
-            status_of[each.root] = statuses.of_version(vault.full_name(each.name), root, Action.ANALYZE)
-    derived = [each for each in derived if isinstance(each, Version) or not status_of[each.root].is_usable]
-    sizes = {version.plain_bytes for version in derived if not status_of[version.root].is_usable}
-    if not sizes:
-        return
-    try:
-        files = {(size, content_digest(Path(file))) for size, file in entries_of(path) if size in sizes}
-    except DataFolderError as error:
-        raise LearnerError(f"cannot compare the data with derived data sets: {error}") from error
-    for file in files:
-        # A join that was stopped and then repeated can have the same content again.
-        status = any_of(status_of[version.root] for _, version in versions_among(vault, derived, [file]))
-        if not status.is_usable:
-            raise LearnerError(f"the data is a copy of a derived data set, and {status.reason}")
-
-
 def zeroed_hints(vault: Vault, data: str, path: Path, unit: str | None, read_as: Sequence[str]) -> tuple[str, ...]:
     """The hint with which a private job counts what was excluded from this version of a data set, if anything was."""
     records, name = vault.records_of(data)
@@ -149,13 +99,6 @@ def paused_sizes(vault: Vault, name: str) -> set[int]:
         version.plain_bytes for version in vault.records.history() if version.name == name
     }
     return sizes | {size for size, _ in vault.originals.of_data_set(name)}
-
-
-def _require_no_paused_copy(entries: Collection[Entry], vault: Vault) -> None:
-    for name in vault.pauses.names():
-        sizes = paused_sizes(vault, name)
-        if any(size in sizes for size, _ in entries):
-            raise LearnerError(f"the data has the size of a version of {name}, and {vault.pauses.why_paused(name)}")
 
 
 def _removed_among_read(origin: Filtered, read_as: Sequence[str]) -> tuple[int, int]:

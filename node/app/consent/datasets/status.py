@@ -5,29 +5,33 @@ See docs/internals/permits.md. Nothing here needs a key. Functions block, and ra
 
 import enum
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from node.app.consent.datasets.fetched import end_of, holding_grants
 from node.app.consent.datasets.lineage import lineage_of, retiring_data_set
+from node.app.consent.entries.shown import ADOPTED
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.folder.commitments import FileCommitment
+from node.app.folder.restores import is_restored, restore_id
 from node.app.folder.selections import SelectedDataSet, Selection
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.app.folder.vaults import latest_record, records_of, write_private
 from node.base.messages import Message
 from node.base.types import Digest, OrgId, data_owner
+from node.core.permits import Kind
 from node.core.permits.lineage import Ancestor
 from node.core.permits.status import USABLE, Condition, DataStatus, any_of
 from node.edge.vault import VaultError, Version
 from node.edge.vault.derivations import DerivedMarks
 from node.edge.vault.exclusions import has_exclusions
 from node.edge.vault.pauses import Pauses
+from node.edge.vault.traces import Trace
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
@@ -62,6 +66,15 @@ _OPERATIONS: Final = {
 }
 """An action on another member's rows needs a grant for one of these."""
 
+_RESTORED: Final = (
+    "this member was restored from a backup or lost its vote log, so it may not know of opt-outs and ended grants. "
+    "Start the daemon, and wait until it has seen a new block. If the network is gone for good, you can still read a "
+    "data set that has only your own rows, after: lepton data resume NAME"
+)
+
+_Contents = dict[bytes, list[Version | Trace]]
+"""Stored and removed versions, by the keyed hash of their plaintext."""
+
 
 @dataclass(frozen=True, slots=True)
 class Statuses:
@@ -78,29 +91,75 @@ class Statuses:
     """The vault's record of each version that was found. The gate asks before every chunk."""
     _searched: dict[str, set[str]] = field(default_factory=dict, init=False)
     """The files of each data set when all its records were last read, so that a deleted version costs no search."""
+    _contents: dict[frozenset[tuple[str, str]], _Contents] = field(default_factory=dict, init=False)
+    """The last answer of `contents`, by the files that the restricted data sets had then."""
 
     def of_version(self, data: str, root: Digest | None, action: Action, purpose: str | None = None) -> DataStatus:
         """Without a fingerprint, it is the status that all versions have in common."""
-        if root is not None and (name := retiring_data_set(self.folder, root)):
-            return retired(f"that version of {data}", name)
-        lineage = lineage_of(self.folder)
-        ancestors = lineage.origins(data)
-        # A restore may have lost the version too, and that must not end its uses for good.
-        if reason := next(self._pauses(data, ancestors), None):
-            return DataStatus(Condition.PAUSED, reason)
-        version = None if root is None else self._stored(data, root)
-        if root is not None and version is None:
-            return DataStatus(Condition.DELETED, f"that version of {data} is not in the vault: it was deleted or lost")
-        if version is not None and version.received is not None:
-            return self._of_fetched(version, action)
-        if version is not None and ancestors:
-            own = (each for each in ancestors if each.grant is None)
-            ancestors = (*own, *lineage.fetched_at(data, version.copy_of or version.root))
-        if reason := next(self._ended_sources(data, ancestors), None):
-            return DataStatus(Condition.ENDED, reason)
-        if reason := next(self._objections(data, ancestors, action, purpose), None):
-            return DataStatus(Condition.FORBIDDEN, reason)
-        return USABLE
+        status = self._of_version_alone(data, root, action, purpose)
+        if not status.is_usable:
+            return status
+        return self.of_copy(data, self._identical(data, root), action, purpose, charged=(data,))
+
+    def of_copy(
+        self,
+        what: str,
+        originals: Sequence[Version | Trace],
+        action: Action,
+        purpose: str | None = None,
+        *,
+        charged: Collection[str] = (),
+        advice: str = "",
+    ) -> DataStatus:
+        """That of something which has the content of these own versions: it has their pauses, budgets and sources.
+
+        `charged` are the data sets whose budgets apply to the use. `advice` replaces the remedy for another budget.
+        An opt-out needs no comparison here, because it retires the copies in the vault too.
+        """
+        for data in sorted(self._data_sets(originals)):
+            if reason := next(self._pauses(data, ()), None):
+                return DataStatus(Condition.PAUSED, f"{what} is a copy of {data}, and {reason}")
+            if action in (Action.ANALYZE, Action.SHARE) and self._bypasses_budget(data, charged):
+                advice = advice or f"only a private job or study can use those rows, with --dataset {data}"
+                reason = f"{what} is a copy of {data}, which has a privacy budget; {advice}"
+                return DataStatus(Condition.FORBIDDEN, reason)
+        # A join that was stopped and then repeated can have the same content again.
+        status = any_of(self._of_derived(originals, action, purpose))
+        if status.is_usable:
+            return status
+        return DataStatus(status.condition, f"{what} is a copy of a derived data set, and {status.reason}")
+
+    def restricted(self) -> set[str]:
+        """This member's data sets that can restrict their copies: those that are paused, budgeted or derived."""
+        journal = journal_of(self.folder).read()
+        data_sets = {*journal.lineage.derived(), *privacy.budgeted(self.state, self.org)}
+        data_sets.update(budget.data[0] for budget in journal.permits(Kind.BUDGET) if budget.limit is not None)
+        if has_exclusions(self.folder.vault):
+            data_sets.update(f"{self.org}/{name}" for name in Pauses(self.folder.vault, write_private).names())
+        return data_sets
+
+    def contents(self) -> _Contents:
+        """The own versions. It is up to date only for the `restricted` data sets."""
+        records = records_of(self.folder, self.org, self.org)
+        names = [data.partition("/")[2] for data in self.restricted()]
+        files = frozenset((name, file) for name in names for file in records.file_names(name))
+        if not files:
+            return {}
+        if (contents := self._contents.get(files)) is None:
+            contents = {}
+            for version in records.history():
+                # A version that came back from a replica may lack the hash.
+                contents.setdefault(version.fingerprint or version.root, []).append(version)
+            self._contents.clear()
+            self._contents[files] = contents
+        return contents
+
+    def depends_on_grants(self, selection: Selection) -> bool:
+        """Whether it may have another member's rows, so that its status needs the ledger."""
+        if isinstance(selection, FileCommitment):
+            return False
+        data_sets = {selection.data, *self._data_sets(self._identical(selection.data, selection.root))}
+        return data_owner(selection.data) != self.org or any(map(lineage_of(self.folder).origins, data_sets))
 
     def of_selection(self, selection: Selection, action: Action, purpose: str | None = None) -> DataStatus:
         """That of an approved version or file."""
@@ -132,6 +191,66 @@ class Statuses:
     def has_budget(self, data: str) -> bool:
         """The journal has this member's own budgets, whatever the ledger shows."""
         return journal_of(self.folder).read().budget(data) is not None or privacy.budget(self.state, data) is not None
+
+    def _of_version_alone(self, data: str, root: Digest | None, action: Action, purpose: str | None) -> DataStatus:
+        if root is not None and (name := retiring_data_set(self.folder, root)):
+            return retired(f"that version of {data}", name)
+        lineage = lineage_of(self.folder)
+        ancestors = lineage.origins(data)
+        # A restore may have lost the version too, and that must not end its uses for good.
+        if reason := next(self._pauses(data, ancestors), None):
+            return DataStatus(Condition.PAUSED, reason)
+        version = None if root is None else self._stored(data, root)
+        if root is not None and version is None:
+            return DataStatus(Condition.DELETED, f"that version of {data} is not in the vault: it was deleted or lost")
+        if version is not None and version.received is not None:
+            return self._of_fetched(version, action)
+        if version is not None and ancestors:
+            own = (each for each in ancestors if each.grant is None)
+            ancestors = (*own, *lineage.fetched_at(data, version.copy_of or version.root))
+        if reason := next(self._ended_sources(data, ancestors), None):
+            return DataStatus(Condition.ENDED, reason)
+        if reason := next(self._objections(data, ancestors, action, purpose), None):
+            return DataStatus(Condition.FORBIDDEN, reason)
+        return USABLE
+
+    def _identical(self, data: str, root: Digest | None) -> list[Version | Trace]:
+        """The versions that have this one's content; none unless another data set has it too."""
+        if root is None or (version := self._stored(data, root)) is None or not version.fingerprint:
+            return []
+        versions = self.contents().get(version.fingerprint, [])
+        return versions if any(each.name != version.name for each in versions) else []
+
+    def _data_sets(self, versions: Sequence[Version | Trace]) -> set[str]:
+        return {f"{self.org}/{version.name}" for version in versions}
+
+    def _of_derived(
+        self, versions: Sequence[Version | Trace], action: Action, purpose: str | None
+    ) -> Iterator[DataStatus]:
+        lineage = lineage_of(self.folder)
+        identical = self._data_sets(versions)
+        for version in versions:
+            data = f"{self.org}/{version.name}"
+            sources = {ancestor.data for ancestor in lineage.origins(data)}
+            # A deduplication that found nothing has the very content of its source, and does not restrict that.
+            if not sources or sources & identical:
+                continue
+            if isinstance(version, Version):
+                yield self._of_version_alone(data, version.root, action, purpose)
+            elif not (status := self._of_version_alone(data, None, action, purpose)).is_usable:
+                # Removing a version does not forbid its copies, but its sources still can.
+                yield status
+
+    def _bypasses_budget(self, data: str, charged: Collection[str]) -> bool:
+        if data in charged or not self.has_budget(data):
+            return False
+        journal = journal_of(self.folder).read()
+        own = journal.budget(data)
+        unit = privacy.unit_of(self.state, data) if own is None else own.unit
+        # A budget that only the ledger has set may be forged, so it cannot stand in for another.
+        decided = [budget for budget in map(journal.budget, charged) if budget is not None and budget.terms != ADOPTED]
+        # A charge in one unit is no guarantee for the persons of a copy whose budget has another.
+        return not any(unit in (None, budget.unit) for budget in decided)
 
     def _stored(self, data: str, root: Digest) -> Version | None:
         if (data, root) in self._records:
@@ -243,9 +362,12 @@ def retired(what: str, name: str) -> DataStatus:
 
 def local_status(folder: Folder, org: OrgId, selection: Selection, action: Action = Action.READ) -> DataStatus:
     """For a command on the server."""
-    if not _has_sources(folder, org, selection):
-        # Only sources need the ledger, and a member must get at its own data even if that is damaged.
-        return Statuses(folder, org, MemoryState()).of_selection(selection, action)
+    if is_restored(folder) and not _is_resumed(folder, org, selection):
+        return DataStatus(Condition.PAUSED, _RESTORED)
+    without_ledger = Statuses(folder, org, MemoryState())
+    if not without_ledger.depends_on_grants(selection):
+        # A member must get at its own data even if its ledger is damaged.
+        return without_ledger.of_selection(selection, action)
     with stored_ledger(folder) as state:
         # This member's own cancellation counts before the ledger has it.
         pending = PendingState(org, Digest(bytes(32)), state, WithdrawalFiles(folder))
@@ -264,7 +386,11 @@ def require_readable(folder: Folder, org: OrgId, version: Version, *, shows_rows
         raise VaultError(f"cannot read version {version.number} of {version.name}: " + status.reason)
 
 
-def _has_sources(folder: Folder, org: OrgId, selection: Selection) -> bool:
+def _is_resumed(folder: Folder, org: OrgId, selection: Selection) -> bool:
+    """A person can vouch for this member's opt-outs, but not for another member's grant."""
     if isinstance(selection, FileCommitment):
         return False
-    return data_owner(selection.data) != org or bool(lineage_of(folder).origins(selection.data))
+    owner, _, name = selection.data.partition("/")
+    if owner != org or any(ancestor.grant for ancestor in lineage_of(folder).origins(selection.data)):
+        return False
+    return Pauses(folder.vault, write_private).is_settled(name, restore_id(folder))

@@ -9,6 +9,7 @@ from typing import Any, Final
 import structlog
 
 from node.app.consent.exits.pauses import ConsentGate
+from node.app.folder import restores
 from node.app.folder.users import Users
 from node.base.codec import encode
 from node.base.types import Digest
@@ -25,14 +26,8 @@ log = structlog.get_logger()
 
 
 def is_stale(replica: Replica) -> bool:
-    """Whether a member that lost its vote log has yet to see a block that was certified after it came back.
-
-    It learns the height `silence.until` from a quorum, with a new nonce. The block before it was not final then.
-    """
-    silence = replica.silence
-    if silence is None or replica.silent_until is not None:
-        return True
-    return silence.recovered_at is not None and replica.height <= silence.recovered_at
+    """Whether the daemon's member still counts as restored."""
+    return restores.is_stale(replica.silence, replica.height)
 
 
 @dataclass(frozen=True, eq=False)

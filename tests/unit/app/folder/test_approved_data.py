@@ -5,6 +5,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from PIL import Image
 
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.lifecycle.store import journal_of
@@ -163,6 +164,36 @@ async def test_a_copy_of_budgeted_data_is_refused_although_the_ledger_claims_to_
 
     with pytest.raises(LearnerError, match="a copy of ada/patients, which has a privacy budget"):
         await desk.rows.path(desk.job)
+
+
+def set_budget(desk: Desk, data: str) -> None:
+    journal_of(desk.folder).append(Permit(Name.of(Kind.BUDGET, data), "", data=(data,), limit=9))
+
+
+async def test_a_budgeted_table_is_found_in_a_folder_under_any_name(desk: Desk, tmp_path: Path):
+    copy = tmp_path / "data" / "deep" / "renamed.bin"
+    copy.parent.mkdir(parents=True)
+    copy.write_bytes(ROWS.replace(b"31", b"32"))
+    set_budget(desk, "ada/patients")
+    await desk.rows.require_no_bypass(tmp_path / "data", ())
+
+    copy.with_name("link").symlink_to(tmp_path / "rows.csv")
+
+    with pytest.raises(LearnerError, match="--dataset ada/patients"):
+        await desk.rows.require_no_bypass(tmp_path / "data", ())
+
+
+async def test_a_budgeted_folder_of_images_is_recognized(desk: Desk, tmp_path: Path):
+    for name, size in (("scans", 4), ("other", 40)):
+        (tmp_path / name).mkdir()
+        for number in range(2):
+            Image.new("L", (size, size), number).save(tmp_path / name / f"{number}.png")
+    desk.add(tmp_path / "scans", "scans")
+    set_budget(desk, "ada/scans")
+
+    await desk.rows.require_no_bypass(tmp_path / "other", ())
+    with pytest.raises(LearnerError, match="a copy of ada/scans"):
+        await desk.rows.require_no_bypass(tmp_path / "scans", ())
 
 
 async def test_data_that_is_open_for_a_review_does_not_replace_the_approved_version(desk: Desk, tmp_path: Path):
