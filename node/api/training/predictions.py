@@ -42,31 +42,40 @@ class Predictions:
     steps: "pyarrow.Table | None" = field(default=None, repr=False)
     """With `future`, the group and time of each prediction."""
 
-    def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
+    def write(
+        self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = (), keep: Sequence[str] = ()
+    ) -> tuple[str, ...]:
         """Write the predictions to a .csv, .xlsx, .parquet, .npy or .npz file. Returns any warnings.
 
-        If both `data` and `out` are tables, the predictions follow the columns of `data`, or of `steps`.
+        If both `data` and `out` are tables, the predictions follow the columns of `data`, or of `steps`. `keep` names
+        the only ones of those columns to write, such as an id.
         """
         from node.learning.evaluation.outputs import ARRAY_SUFFIXES, write_arrays
         from node.learning.evaluation.predict import write_columns, write_steps, write_with_predictions
         from node.tables import TableError
 
+        keep = [keep] if isinstance(keep, str) else keep
+        is_array_file = Path(out).suffix.lower() in ARRAY_SUFFIXES
+        if keep and is_array_file:
+            raise InvalidArgument("a NumPy file has only the predictions; to keep columns, write a .csv file")
         self.record_export(Path(out))
-        if Path(out).suffix.lower() in ARRAY_SUFFIXES:
+        if is_array_file:
             write_arrays(self.answers, Path(out))
             return ()
         if not self.columns:
             raise InvalidArgument("these predictions do not fit in a table; write them to a .npz, .npy or JSON file")
         source = self.source if self.source is not None and not Path(data).exists() else Path(data)
         if self.steps is not None:
-            return write_steps(self.steps, self.columns, Path(out))
+            return write_steps(self.steps, self.columns, Path(out), keep)
         table = self.data_set if source == self.source else None
         if table is None and self.source is not None and not is_table_path(source):
+            if keep:
+                raise InvalidArgument(f"{source.name} is not a table, so it has no columns to keep")
             return write_columns(self.columns, Path(out))
         try:
-            return write_with_predictions(self.columns, table or source, Path(out), read_as)
+            return write_with_predictions(self.columns, table or source, Path(out), read_as, keep)
         except TableError:
-            if not self.is_opaque:
+            if keep or not self.is_opaque:
                 raise
         note = f"wrote only the predictions: they cannot be added to {source.name} as columns of a table"
         return note, *write_columns(self.columns, Path(out))

@@ -44,6 +44,13 @@ OutputFile = Annotated[
         "alone to a .npy or .npz file.",
     ),
 ]
+KeptColumns = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="COLUMN",
+        help="Write only this column of the input, such as an id, and the predictions to --out. Repeat it for more.",
+    ),
+]
 ThresholdOption = Annotated[
     str | None,
     typer.Option(
@@ -69,6 +76,7 @@ def predict(
     model: ModelFile = None,
     json: JsonFile = None,
     out: OutputFile = None,
+    keep: KeptColumns = None,
     accept_range: AcceptedRanges = None,
     read_as: ReadAs = None,
     missing: Missing = None,
@@ -84,7 +92,11 @@ def predict(
     Example: lepton model predict 3f9a --data patients.csv
 
     Example: lepton model predict --model model.safetensors --data patients.csv --out predicted.xlsx
+
+    Example: lepton model predict 3f9a --data applicants --keep loan --out scores.csv
     """
+    if keep and (out is None or _is_array_file(out)):
+        raise CommandError("--keep chooses the columns of a table; use --out FILE.csv")
     if threshold is not None:
         _require_table_output(out, json)
     source = model_source(model, version)
@@ -104,7 +116,7 @@ def predict(
     if json is not None:
         _write_json(predictions, json)
     if out is not None:
-        _write_file(predictions, data, out, read_as or [])
+        _write_file(predictions, data, out, read_as or [], keep or [])
     if json is None and out is None:
         _print_preview(predictions)
 
@@ -131,8 +143,8 @@ def _write_json(predictions: Predictions, out: Path) -> None:
     console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {out}")
 
 
-def _write_file(predictions: Predictions, data: Path, out: Path, read_as: list[str]) -> None:
-    for note in predictions.write(data, out, read_as=read_as):
+def _write_file(predictions: Predictions, data: Path, out: Path, read_as: list[str], keep: list[str]) -> None:
+    for note in predictions.write(data, out, read_as=read_as, keep=keep):
         print_note(note)
     if _is_array_file(out) or not predictions.meanings:
         console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {out}", soft_wrap=True)

@@ -142,11 +142,15 @@ def column_descriptions(file: Buffer, threshold: Threshold | None = None) -> dic
 
 
 def write_with_predictions(
-    columns: Mapping[str, Sequence[Any]], data: Path | TableSource, out: Path, read_as: Sequence[str]
+    columns: Mapping[str, Sequence[Any]],
+    data: Path | TableSource,
+    out: Path,
+    read_as: Sequence[str],
+    keep: Sequence[str] = (),
 ) -> tuple[str, ...]:
     """Write the rows of `data` to `out` with `columns` appended, and return notes for the user.
 
-    Raises `TableError` or `OSError`.
+    `keep` names the columns of `data` to write; by default, all. Raises `TableError` or `OSError`.
     """
     source = file_source(data) if isinstance(data, Path) else data
     rows = open_rows(source, for_analysis=True, read_as=parse_read_as(read_as))
@@ -154,8 +158,9 @@ def write_with_predictions(
     # A Parquet file declares its types: a text column of digits stays text.
     if source.kind != "parquet":
         table = with_output_types(table, rows.types, out)
+    table = _kept_columns(table, keep)
     for name, cells in columns.items():
-        if name in rows.names:
+        if name in table.column_names:
             where = data if isinstance(data, Path) else data.name
             raise TableError(
                 f"{where} already has a column {name}, which conflicts with a prediction column: rename it"
@@ -173,11 +178,21 @@ def write_columns(columns: Mapping[str, Sequence[Any]], out: Path) -> tuple[str,
     return _write(pyarrow.table({"example": list(range(count)), **columns}), out)
 
 
-def write_steps(steps: pyarrow.Table, columns: Mapping[str, Sequence[Any]], out: Path) -> tuple[str, ...]:
+def write_steps(
+    steps: pyarrow.Table, columns: Mapping[str, Sequence[Any]], out: Path, keep: Sequence[str] = ()
+) -> tuple[str, ...]:
     """Write a forecast's groups and times with `columns` appended. Raises `TableError` or `OSError`."""
+    steps = _kept_columns(steps, keep)
     for name, cells in columns.items():
         steps = steps.append_column(name, pyarrow.array(cells))
     return _write(steps, out)
+
+
+def _kept_columns(table: pyarrow.Table, keep: Sequence[str]) -> pyarrow.Table:
+    for name in keep:
+        if name not in table.column_names:
+            raise TableError(f"cannot keep {name!r}: choose among the input's columns {', '.join(table.column_names)}")
+    return table.select(list(dict.fromkeys(keep))) if keep else table
 
 
 def _write(table: pyarrow.Table, out: Path) -> tuple[str, ...]:

@@ -33,9 +33,13 @@ def train(folder, classes):
     )
 
 
-def predict(folder, *options):
+def invoke(folder, *options):
     files = ["--model", folder / "model.safetensors", "--data", folder / "rows.csv"]
-    result = CliRunner().invoke(lepton, ["model", "predict", *map(str, [*files, *options])])
+    return CliRunner().invoke(lepton, ["model", "predict", *map(str, [*files, *options])])
+
+
+def predict(folder, *options):
+    result = invoke(folder, *options)
     assert result.exit_code == 0, result.exception
     return result.output
 
@@ -55,6 +59,30 @@ def test_each_class_has_a_column_with_its_probability(tmp_path, classes):
     assert f"churn_probability: the probability {'of the predicted class' if classes else 'that churn is 1'}" in output
     assert (leaves["note"], leaves["balance"]) == ("'=1+1", "-5")
     assert "apostrophe before 1 cell" in output
+
+
+def test_keep_writes_only_the_chosen_columns_and_the_predictions(tmp_path):
+    train(tmp_path, None)
+
+    predict(tmp_path, "--keep", "code", "--keep", "account", "--out", tmp_path / "out.csv")
+
+    header, leaves, stays = csv.reader((tmp_path / "out.csv").read_text().splitlines())
+    assert header == ["code", "account", "churn_probability", "churn_probability_0", "churn_probability_1"]
+    assert (leaves[:2], stays[:2]) == (["12E3", "923456789012345689"], ["45E1", "923456789012345681"])
+    assert float(leaves[2]) > 0.9 > 0.1 > float(stays[2])
+
+
+@pytest.mark.parametrize(
+    ("column", "out", "reason"),
+    [("acount", "out.csv", "cannot keep 'acount': choose among"), ("account", "out.npy", "use --out FILE.csv")],
+)
+def test_keep_that_cannot_apply_writes_nothing(tmp_path, column, out, reason):
+    train(tmp_path, None)
+
+    result = invoke(tmp_path, "--keep", column, "--out", tmp_path / out)
+
+    assert reason in str(result.exception)
+    assert not (tmp_path / out).exists()
 
 
 def test_the_preview_of_many_classes_stays_short(tmp_path):
