@@ -313,16 +313,18 @@ class Data:
         options = JoinOptions(on, first, last, (*read_as, *header_hints(accept_header)), how)
         return await join_data_sets(self._session, (left, right), options, new)
 
-    async def rebuild(self, names: Sequence[str] = ()) -> dict[str, Joined]:
+    async def rebuild(self, names: Sequence[str] = (), *, relink: bool = False) -> dict[str, Joined]:
         """Repeat joins with their sources' latest versions, after confirmation. Existing grants cover the new versions.
 
         Args:
             names: The joins to repeat, after any of their sources that are out of date. Default: all that are.
+            relink: Also repeat the linkages and fetches. If another member keeps it waiting for a minute, the error
+                says for what, and the same call resumes. The result has only the joins.
         """
         # Imported lazily: loads pyarrow.
         from node.api.datasets.rebuild import rebuild
 
-        return await rebuild(self._session, [names] if isinstance(names, str) else names)
+        return await rebuild(self._session, [names] if isinstance(names, str) else names, relink=relink)
 
     async def exclude(
         self,

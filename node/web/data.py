@@ -9,8 +9,7 @@ from node.api import InvalidArgument, Member
 from node.api.cited_documents import new_salt
 from node.api.datasets.catalog_overview import overview
 from node.api.membership.readers import readers_notes
-from node.app.consent.datasets.lineage import lineage_of
-from node.app.consent.datasets.outdated import Joins
+from node.app.consent.datasets.outdated import derivations_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
 from node.base.threads import run_in_thread
@@ -150,9 +149,9 @@ async def _traced(request: Request, org: str) -> dict[str, bool]:
 
     def read() -> dict[str, bool]:
         folder = Folder(request.app.state.folder)
-        joins = Joins(folder, OrgId(org), lineage_of(folder))
-        outdated = joins.outdated()
-        stored = stored_versions(folder, joins.org)
+        derivations = derivations_of(folder, OrgId(org))
+        outdated = derivations.outdated()
+        stored = stored_versions(folder, derivations.org)
         return {name: f"{org}/{name}" in outdated for name, numbers in stored.items() if numbers}
 
     return await run_in_thread(read)

@@ -9,7 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
-from node.app.consent.datasets.outdated import Joins
+from node.app.consent.datasets.outdated import Derivations
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.released_lineage import imported_lineage
 from node.app.consent.lifecycle.store import journal_of
@@ -191,11 +191,11 @@ async def test_imported_join_knows_its_sources_purposes_and_is_not_outdated_by_o
         for entry in imported_lineage(m1.folder, Shown("m1", m1.up.store.state, journal)):
             lineage.apply(entry)
 
-        joins = Joins(m1.folder, "m1", lineage)
-        assert [source.purpose for source in joins.step("m1/cohort").sources] == ["billing", "care"]
-        assert joins.outdated() == []
+        derivations = Derivations(m1.folder, "m1", lineage)
+        assert [source.purpose for source in derivations.step("m1/cohort").sources] == ["billing", "care"]
+        assert derivations.outdated() == []
         await add(member, "labs", LABS + "10,1\n", "care")
-        assert joins.outdated() == ["m1/cohort"]
+        assert derivations.outdated() == ["m1/cohort"]
 
 
 @pytest.mark.tier("release")
@@ -278,7 +278,7 @@ async def test_command_and_dashboard_draw_a_join_of_fetched_data(add, tmp_path, 
 
         await confirmed(admin, "data.rebuild", {"names": "m1/unlisted"})
         assert 21 in ids_in(m1, "unlisted")
-        assert "No join is out of date" in await printed_by(m1, "data rebuild")
+        assert "No join needs a rebuild" in await printed_by(m1, "data rebuild")
 
 
 async def test_opt_out_names_the_other_sources_of_its_joins(add):

@@ -59,6 +59,8 @@ async def test_repeated_linkage_adds_versions_that_keep_opt_outs(tmp_path, monke
 
         (path := tmp_path / "next.csv").write_text(applicants(range(15, 26)))
         await member.data.add(path, "new", label="Applicants", purpose="tests")
+        with pytest.raises(InvalidArgument, match=r"new-matched: .* rebuild --relink\ncannot rebuild all: it needs"):
+            await member.data.rebuild()
         assert (await link("loose"))["shared"] == len(range(20, 26))
         assert keys("new-matched").keys() == {*range(21, 26)}
         await member.data.rebuild()

@@ -9,7 +9,7 @@ from node.api.data_results import Joined
 from node.api.datasets.column_names import check_header
 from node.api.datasets.derivation import add_derived, deriving
 from node.api.datasets.registration import NewVersion
-from node.api.datasets.versions import read_joins, warn_of_outdated_joins
+from node.api.datasets.versions import read_derivations, warn_of_outdated_joins
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.authoring.files.checks.data import description_problems
@@ -112,10 +112,10 @@ def _require_same_linkage(first: Side, second: Side) -> None:
 
 def _warnings(session: Session, sources: Sequence[Version], new: NewVersion) -> list[str]:
     """About the sources that have another purpose, or are out of date themselves."""
-    joins = read_joins(session)
+    derivations = read_derivations(session)
     purposes = [SourcePurpose(source.data, source.purpose) for source in sources]
-    purposes += [each for source in sources for each in source_purposes(joins.folder, joins.org, source)]
-    outdated = [joins.warning(source.data) for source in sources if joins.is_outdated(source.data)]
+    purposes += [each for source in sources for each in source_purposes(derivations.folder, derivations.org, source)]
+    outdated = [derivations.warning(source.data) for source in sources if derivations.is_outdated(source.data)]
     return [*source_warnings(new.name, purposes, new.purpose), *outdated]
 
 

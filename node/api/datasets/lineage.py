@@ -5,14 +5,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.api.data_results import LineageNode, LineageUse
-from node.api.datasets.versions import read_joins
+from node.api.datasets.versions import read_derivations
 from node.api.errors import InvalidArgument
 from node.api.oversight.stopping import locate
 from node.api.permit_shapes import PermitSummary
 from node.api.permits import Permits
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.derived_schemas import SourceSchemas
-from node.app.consent.datasets.outdated import Joins
+from node.app.consent.datasets.outdated import Derivations
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import latest_record, stored_records
 from node.base.messages import Message
@@ -29,18 +29,20 @@ async def read_lineage(session: Session, name: str, number: int | None) -> Linea
     permits = await Permits(session).list()
 
     def read() -> LineageNode:
-        joins = read_joins(session)
-        version = latest_record(joins.folder, joins.org, data)
+        derivations = read_derivations(session)
+        version = latest_record(derivations.folder, derivations.org, data)
         if number is not None:
-            version = next((one for one in stored_records(joins.folder, joins.org, data) if one.number == number), None)
-        is_related = joins.lineage.ancestors(data) or joins.lineage.descendants([data])
+            version = next(
+                (one for one in stored_records(derivations.folder, derivations.org, data) if one.number == number), None
+            )
+        is_related = derivations.lineage.ancestors(data) or derivations.lineage.descendants([data])
         if version is None and (number is not None or not is_related):
             wanted = data if number is None else f"version {number} of {data}"
             raise InvalidArgument(
                 Message.of("{wanted} is not in your vault; to see what is, run: {lepton data list}", wanted=wanted)
             )
-        with stored_ledger(joins.folder) as state:
-            tree = _Tree(joins, SourceSchemas(state, joins.lineage), permits)
+        with stored_ledger(derivations.folder) as state:
+            tree = _Tree(derivations, SourceSchemas(state, derivations.lineage), permits)
             node = tree.downward(data, version)
             node["sources"] = tree.sources(data, _root(version))
         return node
@@ -75,45 +77,47 @@ def stored_version(session: Session, vault: Vault, name: str, number: int | None
 
 @dataclass(frozen=True, slots=True)
 class _Tree:
-    joins: Joins
+    derivations: Derivations
     schemas: SourceSchemas
     permits: Sequence[PermitSummary]
 
     def downward(self, data: str, version: Version | None) -> LineageNode:
         """A data set with its uses and descendants. A removed one stays, because its descendants have its rows."""
-        joins = self.joins
+        derivations = self.derivations
         node = self._node(data, _root(version))
         if version is not None:
             node["version"] = version.number
             node["purpose"] = version.purpose
             node["is_stored"] = True
-            node["is_outdated"] = joins.is_behind(data, version.root)
+            node["is_outdated"] = derivations.is_behind(data, version.root)
         node["uses"] = [_use(one) for one in self.permits if data in one["data"] and one["kind"] not in _NOT_USES]
-        for child in joins.lineage.descendants([data]):
-            if any(each.is_direct and each.data == data for each in joins.lineage.ancestors(child)):
-                node["descendants"].append(self.downward(child, latest_record(joins.folder, joins.org, child)))
+        for child in derivations.lineage.descendants([data]):
+            if any(each.is_direct and each.data == data for each in derivations.lineage.ancestors(child)):
+                node["descendants"].append(
+                    self.downward(child, latest_record(derivations.folder, derivations.org, child))
+                )
         return node
 
     def sources(self, data: str, root: Digest) -> list[LineageNode]:
         """The versions that a version was made from, each with its own."""
-        joins = self.joins
-        if (derivation := joins.lineage.derivation(data, root)) is None:
+        derivations = self.derivations
+        if (derivation := derivations.lineage.derivation(data, root)) is None:
             return []
         nodes = []
         for source in derivation.sources:
             node = self._node(source.data, source.root)
             node["version"] = source.number or None
             node["purpose"] = source.purpose
-            stored = stored_records(joins.folder, joins.org, source.data)
+            stored = stored_records(derivations.folder, derivations.org, source.data)
             node["is_stored"] = any(one.root == source.root for one in stored)
             node["sources"] = self.sources(source.data, source.root)
             nodes.append(node)
         return nodes
 
     def _node(self, data: str, root: Digest) -> LineageNode:
-        derivation = self.joins.lineage.derivation(data, root)
+        derivation = self.derivations.lineage.derivation(data, root)
         schema = self.schemas.registered(data, root)
-        latest = latest_record(self.joins.folder, self.joins.org, data)
+        latest = latest_record(self.derivations.folder, self.derivations.org, data)
         return {
             "data": data,
             "version": None,
@@ -121,7 +125,7 @@ class _Tree:
             "purpose": "",
             "schema": None if schema is None else schema.reference,
             "step": None if derivation is None else derivation.step.name.lower(),
-            "is_fetched": data.partition("/")[0] != self.joins.org,
+            "is_fetched": data.partition("/")[0] != self.derivations.org,
             "is_stored": False,
             "is_outdated": False,
             "sources": [],

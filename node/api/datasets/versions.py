@@ -5,9 +5,8 @@ from contextlib import closing
 from typing import Any
 
 from node.api.session import Session, run_in_thread
-from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.lost_data import LostData, lost_data
-from node.app.consent.datasets.outdated import Joins
+from node.app.consent.datasets.outdated import Derivations, derivations_of
 from node.app.consent.datasets.status import require_readable
 from node.app.consent.entries.shown import ReplicaTerms
 from node.app.consent.lifecycle.store import journal_of
@@ -117,24 +116,29 @@ def read_replicas(session: Session, version: Version) -> list[dict[str, Any]]:
         reader.close()
 
 
-def read_joins(session: Session) -> Joins:
-    """This member's joins. Blocks."""
-    folder = Folder(session.folder)
-    return Joins(folder, session.settings.org_id, lineage_of(folder))
+def read_derivations(session: Session) -> Derivations:
+    """This member's derived data sets and fetched copies. Blocks."""
+    return derivations_of(Folder(session.folder), session.settings.org_id)
 
 
 async def check_before_reading(session: Session, version: Version, *, shows_rows: bool = True) -> None:
-    """Raise `VaultError` unless a command may read this version. Warn if it belongs to an out-of-date join."""
+    """Raise `VaultError` unless a command may read this version. Warn if its data set is out of date."""
     require_readable(Folder(session.folder), session.settings.org_id, version, shows_rows=shows_rows)
-    joins = await run_in_thread(lambda: read_joins(session))
-    if await run_in_thread(lambda: joins.is_outdated(version.data)):
-        session.say(joins.warning(version.data))
+    derivations = await run_in_thread(lambda: read_derivations(session))
+    if await run_in_thread(lambda: derivations.is_outdated(version.data)):
+        session.say(await run_in_thread(lambda: derivations.warning(version.data)))
 
 
-async def warn_of_outdated_joins(session: Session, sources: Collection[str]) -> None:
-    """Say which joins the new versions of these data sets have left out of date."""
-    joins = await run_in_thread(lambda: read_joins(session))
-    derived = joins.lineage.descendants([session.full_name(name) for name in sources])
-    for data in await run_in_thread(joins.outdated):
-        if data in derived:
-            session.say(joins.warning(data))
+async def warn_of_outdated_joins(session: Session, sources: Collection[str] | None) -> None:
+    """Say which descendants of these data sets are out of date. Without `sources`, name all that are."""
+
+    def warnings() -> list[str]:
+        derivations = read_derivations(session)
+        outdated = derivations.outdated()
+        if sources is not None:
+            derived = derivations.lineage.descendants([session.full_name(name) for name in sources])
+            outdated = [data for data in outdated if data in derived]
+        return [derivations.warning(data) for data in outdated]
+
+    for warning in await run_in_thread(warnings):
+        session.say(warning)

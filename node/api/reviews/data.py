@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from node.api.datasets.versions import read_joins
+from node.api.datasets.versions import read_derivations
 from node.api.reviews.summary import ChosenData
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.purposes import source_purposes
@@ -50,11 +50,11 @@ async def latest_version(session: Session, data_set: str) -> ChosenData:
 
 
 def _with_sources(session: Session, data: ChosenData, chosen: Sequence[Version]) -> ChosenData:
-    joins = read_joins(session)
-    sources = [each for version in chosen for each in source_purposes(joins.folder, joins.org, version)]
-    notes = [joins.warning(data.name)] if joins.is_outdated(data.name) else []
+    derivations = read_derivations(session)
+    sources = [each for version in chosen for each in source_purposes(derivations.folder, derivations.org, version)]
+    notes = [derivations.warning(data.name)] if derivations.is_outdated(data.name) else []
     names = {data.name, *(source.data for source in sources)}
-    fetched = sorted(name for name in names if data_owner(name) != joins.org)
+    fetched = sorted(name for name in names if data_owner(name) != derivations.org)
     return replace(data, sources=tuple(sources), notes=tuple(notes), fetched=tuple(fetched))
 
 

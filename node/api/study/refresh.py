@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from node.api.arguments import parse_digest
-from node.api.datasets.versions import read_joins
+from node.api.datasets.versions import read_derivations
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Study, StudySite, StudySummary
@@ -104,9 +104,9 @@ async def _require_members(session: Session, study: StudySummary) -> None:
 
 def _outdated_joins(session: Session, study: StudySummary) -> list[str]:
     """Only an owner knows that its data set is a join. The ledger has these names, so an analyst may see them."""
-    joins = read_joins(session)
+    derivations = read_derivations(session)
     used = (data for site in study["sites"].values() for data in site["data_sets"])
-    return [joins.warning(data) for data in dict.fromkeys(used) if joins.is_outdated(data)]
+    return [derivations.warning(data) for data in dict.fromkeys(used) if derivations.is_outdated(data)]
 
 
 def _needs_refresh(study: StudySummary) -> bool:

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, cast
 
+from node.app.consent.datasets.fetch_versions import known_versions, latest_covered
 from node.app.consent.datasets.fetched import end_of, grants_for_data, own_requests
-from node.app.daemon.fetch_versions import known_versions, latest_covered
 from node.app.text.timestamps import now_ms
 from node.base.codec import encode
 from node.base.messages import Message

@@ -73,8 +73,16 @@ def join(
 def rebuild(
     context: typer.Context,
     names: Annotated[
-        list[str] | None, typer.Argument(help="The joins to repeat. Default: all that are out of date.")
+        list[str] | None, typer.Argument(help="The data sets to rebuild. Default: all that are out of date.")
     ] = None,
+    relink: Annotated[
+        bool,
+        typer.Option(
+            "--relink",
+            help="Also repeat the linkages, and fetch other members' new versions. If it has to wait for more than a "
+            "minute, it says for whom, and fails. Run it again to resume.",
+        ),
+    ] = False,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -84,16 +92,22 @@ def rebuild(
     holders. Its grants cover the new version too, and approved jobs and studies keep the version that they have. See
     docs/lineage.md#rebuild-a-join.
 
+    Without --relink, it stops at a match or deduplication that is out of date.
+
     Example: lepton data rebuild cohort
+
+    Example: lepton data rebuild --relink
     """
-    results = call_member(context.obj, lambda member: member.data.rebuild(names or ()), yes=yes, json=json)
+    results = call_member(
+        context.obj, lambda member: member.data.rebuild(names or (), relink=relink), yes=yes, json=json
+    )
     if json:
         print_json({name: _as_json(result) for name, result in results.items()})
         return
     for name, result in results.items():
         print_text(_summary(name, result))
     if not results:
-        print_text("No join is out of date.")
+        print_text("No join needs a rebuild.")
 
 
 def _as_json(result: Joined) -> dict[str, Any]:

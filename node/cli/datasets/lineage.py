@@ -16,7 +16,8 @@ def print_lineage(node: LineageNode) -> None:
         print_text("descendants and uses")
         console.print(_tree({**node, "sources": []}))
     if _needs_rebuild(node):
-        print_text(f"To update the joins that are out of date, run: {suggest('data rebuild')}")
+        print_text(f"To update what is out of date, run: {suggest('data rebuild')}")
+        print_text("To also repeat linkages and fetches, add --relink.")
 
 
 def _needs_rebuild(node: LineageNode) -> bool:

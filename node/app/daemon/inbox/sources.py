@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from node.app.consent.datasets.fetched import leftovers
-from node.app.consent.datasets.outdated import Joins
+from node.app.consent.datasets.outdated import Derivations, stale_copies
 from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import is_stopped_work
@@ -127,10 +127,16 @@ def _submissions(context: Context) -> Iterator[InboxItem]:
         )
 
 
-def _outdated_joins(context: Context) -> Iterator[InboxItem]:
-    for data in Joins(context.folder, context.shown.org, context.shown.journal.lineage).outdated():
+def _outdated(context: Context) -> Iterator[InboxItem]:
+    """The derived data sets that this member can update."""
+    org = context.shown.org
+    copies = stale_copies(context.folder, org, context.committed)
+    derivations = Derivations(context.folder, org, context.shown.journal.lineage, copies)
+    for data in derivations.outdated():
+        if data in copies or derivations.other_proposer(data):
+            continue
         name = data.partition("/")[2]
-        yield InboxItem(
+        item = InboxItem(
             id=data,
             text="The join {data} is out of date",
             facts={"data": name},
@@ -140,6 +146,14 @@ def _outdated_joins(context: Context) -> Iterator[InboxItem]:
             command=f"lepton data rebuild {name}",
             operation="data.rebuild",
         )
+        if derivations.needs_others(data):
+            item = replace(
+                item,
+                text="{data} is out of date, and needs a new linkage or fetch",
+                title="A data set needs a new linkage or fetch",
+                command=Message.of("{lepton data rebuild} --relink"),
+            )
+        yield item
 
 
 def _deletions(context: Context) -> Iterator[InboxItem]:
@@ -158,7 +172,7 @@ def _deletions(context: Context) -> Iterator[InboxItem]:
 
 SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "unconfirmed": _unconfirmed,
-    "join": _outdated_joins,  # Before the approvals, which would otherwise get the old rows.
+    "join": _outdated,  # Before the approvals, which would otherwise get the old rows.
     **{declared.noun: partial(_proposals, kind) for kind, declared in KINDS.items() if declared.is_proposed},
     "study": _studies,  # Replaces the kind's own entry.
     "motion": _motions,

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.app.consent.datasets.lineage import retiring_data_set
-from node.app.consent.datasets.outdated import Joins
+from node.app.consent.datasets.outdated import Derivations
 from node.app.consent.entries.approvals import family_of, name_of, options_of
 from node.app.consent.entries.following import (
     covers,
@@ -145,11 +145,14 @@ class FollowedRefresh:
         earlier, latest = (fingerprint_of(options_of(one).selection) for one in (previous, permit))
         if earlier is None or latest is None:
             return
-        if Joins(self.folder, owner, journal.lineage).is_behind(data, latest):
+        derivations = Derivations(self.folder, owner, journal.lineage)
+        if derivations.is_behind(data, latest):
+            name = data.partition("/")[2]
             raise OperatorRefusal(
                 Message.of(
-                    "the join {name} is out of date. Your daemon checks again after: {lepton data rebuild} {name}",
-                    name=data.partition("/")[2],
+                    "{name} is out of date. Your daemon checks again after: {lepton data rebuild} {what}",
+                    name=name,
+                    what="--relink" if derivations.needs_others(data) else name,
                 )
             )
         approved = journal.lineage.upstream(data, earlier)
