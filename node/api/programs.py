@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from node.api.compute.stores import task_store_of
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.api.training.files import program_of
@@ -25,7 +26,6 @@ from node.base.sandbox.bundle import SOURCE_BYTES_MAX, BundleError, files_in, re
 from node.base.types import Digest
 from node.edge.rpc import topics
 from node.edge.rpc.actor import caller
-from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.job import JobSpec
@@ -108,7 +108,7 @@ class Programs:
         (task,) = await self._session.client.query(topics.TASKS, task=id_)
         if source := TASK_PROGRAMS.source_for(task["program"]):
             return Program(kind="program", source=source)
-        task_store = TaskStore(Folder(self._session.folder).tasks)
+        task_store = task_store_of(self._session)
         try:
             inputs = read_inputs(task_store.document(Digest(bytes.fromhex(id_)), task["inputs"]))
         except FileNotFoundError as error:

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from node.api.arguments import check_reason
 from node.api.compute.archive import archive_name, write_archive
+from node.api.compute.held_results import to_review
+from node.api.compute.stores import task_store_of
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.oversight.comments import commenting
 from node.api.oversight.signing_off import sign
@@ -50,7 +52,7 @@ class Waiting:
 
     task: str
     results: list[dict[str, Any]]
-    """For each item its `value` or `failure`, and the paths of its `files`."""
+    """For each item its `value` or `failure`, the paths of its encrypted `files`, and their `texts` by name."""
 
     @property
     def text(self) -> str:
@@ -86,7 +88,10 @@ class Tasks:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._task_store = TaskStore(Folder(session.folder).tasks)
+
+    @property
+    def _task_store(self) -> TaskStore:
+        return task_store_of(self._session)
 
     async def run(self, file: Path | str) -> Outcome:
         """Publish a task, whose items then run on members with free capacity.
@@ -185,7 +190,8 @@ class Tasks:
     async def logs(self, task: str, item: int | None = None) -> Sequence[ItemLog]:
         """Return the output and the traceback of each attempt at an item, even while the task runs.
 
-        For an item on another member's data, only that member has them, and gets them with this call.
+        For an item on another member's data, only that member has them, and gets them with this call. In a task on
+        data, the failure of `combine` is item -1.
 
         Args:
             task: One of this member's tasks, or another member's task on this member's data.
@@ -282,7 +288,7 @@ class Tasks:
         """Return a task's progress, its runners and the excluded members."""
         id_ = await self._session.find("task", task)
         (match,) = await self._session.client.query(topics.TASKS, task=id_.hex())
-        return await run_in_thread(lambda: self._with_details(match))
+        return await run_in_thread(lambda: _with_details(self._task_store, match))
 
     def end(self, task: str) -> TaskResult | None:
         """Return the result of one of this member's tasks, or None while it runs. Needs the full id.
@@ -309,12 +315,15 @@ class Tasks:
         check_reason(why, REASON_CHARACTERS_MAX)
         return await self._session.submit("tasks", "stop", Stop(await self._session.find("task", task), why))
 
-    def waiting(self, task: str = "") -> Sequence[Waiting]:
-        """List the results that are held for review because node.toml sets `review` or the data has a budget."""
+    def waiting(self, task: str = "", out: Path | str | None = None) -> Sequence[Waiting]:
+        """List the results that are held for review because node.toml sets `review` or the data has a budget.
+
+        With `out`, their files are decrypted into that folder, and `files` names those copies.
+        """
         ranges = self._ranges(task)
         for held_range in ranges:
             self._task_store.mark_listed(held_range, caller().name)
-        return self._results(ranges)
+        return self._results(ranges, None if out is None else Path(out))
 
     def review(self, task: str, *, release: bool, comment: str = "") -> Sequence[Waiting]:
         """Release a task's held results to the member that submitted it, or withhold them, and return them.
@@ -346,7 +355,8 @@ class Tasks:
             raise InvalidArgument(
                 f"another result has arrived since the task's were listed; read it first: lepton task review {id_[:12]}"
             )
-        content = repr([(held.start, digest_of(self._task_store.held_result(held))) for held in ranges])
+        store = self._task_store
+        content = repr([(held.start, digest_of(store.held_result(held))) for held in ranges])
         terms = (("results", f"{counted(len(ranges), 'result')}, listed with the held results"),)
         decision = Decision(kind="task", subject=id_, title=f"results of task {id_[:8]}", terms=terms, content=content)
         sign_off = SignOff(Folder(self._session.folder), self._session.settings.approvals.people)
@@ -355,14 +365,15 @@ class Tasks:
         AuditTrail(Folder(self._session.folder)).require("task-results-released", actor=caller(), task=id_)
         sign_off.first_approvals.remove(decision)
         for held_range in ranges:
-            self._task_store.release(held_range)
+            store.release(held_range)
         return Outcome(b"", True, 0, True, "", "")
 
     def _ranges(self, task: str) -> Sequence[RangeId]:
         return [held_range for held_range in self._task_store.waiting() if held_range.task.hex().startswith(task)]
 
-    def _results(self, ranges: Sequence[RangeId]) -> Sequence[Waiting]:
-        return [Waiting(held_range.task.hex(), self._task_store.to_review(held_range)) for held_range in ranges]
+    def _results(self, ranges: Sequence[RangeId], out: Path | None = None) -> Sequence[Waiting]:
+        store = self._task_store
+        return [Waiting(held_range.task.hex(), to_review(store, held_range, out)) for held_range in ranges]
 
     def _held(self, task: str) -> Sequence[Waiting]:
         held = self._results(self._ranges(task))
@@ -379,15 +390,8 @@ class Tasks:
     async def list(self) -> list[Task]:
         """List all members' most recent tasks."""
         tasks = await self._session.client.query(topics.TASKS)
-        return await run_in_thread(lambda: [self._with_details(task) for task in tasks])
-
-    def _with_details(self, task: LedgerTask) -> Task:
-        """Add what only a task's owner knows: its error, and why it rejected a member's result."""
-        id_ = Digest(bytes.fromhex(task["id"]))
-        end = None if task["state"] == "active" else self._task_store.end(id_)
-        left_out = self._task_store.with_faults(id_, task["left_out"])
-        error = None if end is None else end["error"]
-        return {**task, "left_out": left_out, "error": error, "is_purged": self._task_store.is_purged(id_)}
+        store = self._task_store
+        return await run_in_thread(lambda: [_with_details(store, task) for task in tasks])
 
     async def _require_machine(self, org: str, needs: Any) -> None:
         """Raise `InvalidArgument`, listing each provider's capacity, if no machine can run one item."""
@@ -420,6 +424,15 @@ def sharing_of(org: str, files: Mapping[Path, int], data: Sequence[str], lending
     providers = {entry["org"] for entry in lending["offers"] if not entry["orgs"] or org in entry["orgs"]}
     providers |= {entry["provider"] for entry in lending["leases"] if entry["holder"] == org and entry["provider"]}
     return Sharing(files, tuple(sorted(providers - {org})), is_open=True)
+
+
+def _with_details(store: TaskStore, task: LedgerTask) -> Task:
+    """Add what only a task's owner knows: its error, and why it rejected a member's result."""
+    id_ = Digest(bytes.fromhex(task["id"]))
+    end = None if task["state"] == "active" else store.end(id_)
+    left_out = store.with_faults(id_, task["left_out"])
+    error = None if end is None else end["error"]
+    return {**task, "left_out": left_out, "error": error, "is_purged": store.is_purged(id_)}
 
 
 def _is_visible_letter(char: str) -> bool:

@@ -81,6 +81,8 @@ class WorkRange:
     """Additional input files by name, such as a model. The program finds their paths in `config["files"]`."""
     out: Path | None = None
     """An empty folder for output files, such as `out/3/plot.png` for the item at index 3. None disallows files."""
+    out_key: str = ""
+    """The public key, in hexadecimal, to which those files are encrypted: see `node.base.crypto.task_files`."""
     needs: Resources = Resources()
     """The resources that one item needs. As many items run in parallel as fit."""
     item_timeout_s: float = 3600.0

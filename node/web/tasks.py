@@ -66,6 +66,9 @@ async def result(request: Request, member: Member, task: str) -> TaskResult | No
     if (end := await member.tasks.result(details["id"])) is None:
         return None
     hides_own = await _hides_own_runs(request, member, details["id"])
+    # Errors are redacted where they are stored, except in the results of releases up to 0.7.0.
+    if hides_own and end["combining_failed"] is not None:
+        end["combining_failed"] = without_details(end["combining_failed"])
     for failure in end["failures"]:
         if hides_own and failure["runner"] == details["owner"]:
             failure["why"] = without_details(failure["why"])

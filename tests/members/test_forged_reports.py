@@ -1,5 +1,6 @@
 """A ledger that misreports this member's own work gets no held file, and cannot swallow a stop."""
 
+import shutil
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -60,7 +61,7 @@ async def test_held_result_cannot_be_replaced_by_running_the_task_again(tmp_path
 
         await cluster.until(store.waiting, WAIT_S)
 
-        (item,) = store.to_review(*store.waiting())
+        (item,) = owner.tasks.waiting()[0].results
         assert (item["value"], item["files"]) == (None, [])
         assert "already held a result" in item["failure"]
 
@@ -68,8 +69,8 @@ async def test_held_result_cannot_be_replaced_by_running_the_task_again(tmp_path
 async def test_release_waits_until_a_later_result_was_listed_too(tmp_path):
     async with held_task(tmp_path) as (_, owner, id_):
         store, later = owner.tasks._task_store, RangeId(id_, 1)
-        store.run_folder(later)
-        store.keep_run(later, store.held_result(RangeId(id_, 0)).read_bytes(), is_held=True)
+        shutil.copytree(store.run_file(RangeId(id_, 0), 0, ""), store.run_file(later, 0, ""))
+        store.keep_run(later, store.cipher.read(store.held_result(RangeId(id_, 0))), is_held=True)
         with acting_as(Actor("colleague", "dashboard")):
             owner.tasks.waiting()
 

@@ -8,6 +8,7 @@ from node.app.tasks.new_inputs import NewInputs
 from node.app.tasks.retries import prepare_retry, rest_under
 from node.base.codec import decode, encode
 from node.base.crypto import digest
+from node.base.crypto.task_files import task_key
 from node.base.ports import Writes
 from node.base.types import Digest, OrgId
 from node.base.work import ItemResult, Resources, WorkError
@@ -17,12 +18,13 @@ from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.resources import RESOURCES, Amount, Offer
 from node.ledger.contracts.tasks import TASKS, Propose, Take
-from node.ledger.contracts.tasks.store import task_key
+from node.ledger.contracts.tasks.store import task_key as ledger_key
 from node.ledger.system import HEAD_KEY, Head
 from node.testing.contract_bench import ContractBench
 from tests.tools.links import LinkedMember, Links
 
 SOME = Digest(digest("some"))
+DATA_KEY = digest("data key")
 HOUR_MS = 3_600_000
 NEEDS = Amount(1, 1_000)
 
@@ -86,7 +88,7 @@ class TaskMembers:
         return SystemClock().now()._replace(wall_ms=self.bench.time_ms)
 
     def task_store(self, org):
-        return TaskStore(self.folder / org)
+        return TaskStore(self.folder / org, lambda: [task_key(DATA_KEY)])
 
     def call(self, org, method, payload, contract=TASKS):
         """Execute a call in a block of its own. Returns the transaction's id."""
@@ -95,7 +97,7 @@ class TaskMembers:
         writes = None
         if method == "propose":
             # A task without items is never active, so its owner finds it only in the block's writes.
-            key = f"{TASKS.name}/{task_key(id_)}".encode()
+            key = f"{TASKS.name}/{ledger_key(id_)}".encode()
             writes = Writes(((key, self.bench.state.get(key)),), ())
         for engine in self.engines.values():
             engine.on_block(self.bench.height, writes)
@@ -154,6 +156,7 @@ class TaskMembers:
             TaskDependencies(
                 *(OrgId(org), self.bench.state, self, member.fetcher, self._work[-1], self.folder / org, submit),
                 *(why_not, data, ReleasePolicy(1 << 20, is_reviewed), log),
+                data_keys=lambda: [DATA_KEY],
                 **parts,
             )
         )

@@ -35,6 +35,7 @@ from node.app.jobs.endings import describe_ending
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.app.jobs.selection import why_stopped
+from node.app.tasks.file_keys import read_task_keys
 from node.app.text.keep_until import keep_until_notes
 from node.base.clusters import queue_note
 from node.base.codec import DecodeError, decode, encode
@@ -49,7 +50,7 @@ from node.edge.rpc.calls import VOTES_WAIT_S
 from node.edge.rpc.compute_shapes import LeaseLoad
 from node.edge.rpc.inbox_shapes import InboxEntry
 from node.edge.rpc.purge_shapes import Purge
-from node.edge.rpc.topics import PRIVACY_BUDGETS, STUDIES
+from node.edge.rpc.topics import PRIVACY_BUDGETS, STUDIES, TASK_KEYS
 from node.engine.loop import Engine
 from node.engine.replica import EndSilence, HaltAt, TwinStopped
 from node.engine.training.engine import TrainingEngine
@@ -110,6 +111,7 @@ class Backend:
         self.linkages = linkages
         budgets = PRIVACY_BUDGETS.bind(partial(read_own_budgets, journal_of(folder)))
         self._queries = {**QUERIES, **budgets, **report.topics(), **studies.topics(), **linkage_report.topics()}
+        self._queries |= TASK_KEYS.bind(partial(read_task_keys, folder))
         self._inbox = Inbox(org, folder, linkage_report.pending, status.read, partial(self.read, STUDIES.name, {}))
         self._job_files = job_files
         self._purger = purger

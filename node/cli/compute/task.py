@@ -115,7 +115,8 @@ def logs(
         return
     for one in runs:
         ending = "succeeded" if one["failure"] is None else "failed"
-        heading = f"Item {one['item']} {ending} on {one['runner']} after {one['seconds']:.1f} s"
+        step = "combine" if one["item"] < 0 else f"Item {one['item']}"
+        heading = f"{step} {ending} on {one['runner']} after {one['seconds']:.1f} s"
         typer.echo(sanitize(f"{heading}: {one['failure']}" if one["failure"] else heading, keep_newlines=False))
         for line in one["log"].expandtabs().splitlines():
             # The margin keeps a line from passing for this command's own output.
@@ -267,6 +268,9 @@ def review(
     withhold: Annotated[
         bool, typer.Option("--withhold", help="Do not send the results. The submitter is told that you refused.")
     ] = False,
+    out: Annotated[
+        Path | None, typer.Option(help="Decrypt the results' files into this folder. Delete it after your review.")
+    ] = None,
     comment: Comment = "",
     json: Json = False,
 ) -> None:
@@ -281,8 +285,10 @@ def review(
     """
     if release and withhold:
         raise CommandError("--release and --withhold cannot be used together")
+    if out is not None and (release or withhold):
+        raise CommandError("--out is for reading the results: use it before --release or --withhold")
     tasks = Member(context.obj.dir, say=print_note).tasks
-    held = tasks.review(task, release=release, comment=comment) if release or withhold else tasks.waiting(task)
+    held = tasks.review(task, release=release, comment=comment) if release or withhold else tasks.waiting(task, out)
     if json:
         print_json([asdict(entry) for entry in held])
         return

@@ -16,6 +16,7 @@ from typing import Annotated, Any, Final
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, FailFast, ValidationError
 
+from node.base.crypto.task_files import seal_task_file
 from node.base.documents import read_json
 from node.base.environment import child_environment
 from node.base.errors import describe_errors
@@ -133,7 +134,7 @@ class Worker:
             "timeout_s": work.item_timeout_s,
             "has_extended_values": work.has_extended_values,
         }
-        return await self._request(header, [json.dumps(item).encode()], work.item_timeout_s, index, work.out)
+        return await self._request(header, [json.dumps(item).encode()], work.item_timeout_s, index, work)
 
     def stop(self, why: str) -> None:
         """Kill the process. The running item fails with this reason."""
@@ -154,7 +155,7 @@ class Worker:
         parts: Sequence[bytes],
         timeout_s: float,
         index: int = 0,
-        out: Path | None = None,
+        work: WorkRange | None = None,
     ) -> ItemResult:
         """Send a request and return its result. Kills the process unless it responds correctly and in time."""
         started_s = time.monotonic()
@@ -179,7 +180,7 @@ class Worker:
             # Also on cancellation: a late response would be mistaken for that of the next request.
             if not has_responded:
                 await self.close()
-        result = await _result(index, time.monotonic() - started_s, failure, value, files, out)
+        result = await _result(index, time.monotonic() - started_s, failure, value, files, work or self._work)
         log = _log(await self._process.take_output(), traceback)
         return replace(result, log=log) if log else result
 
@@ -203,10 +204,10 @@ class Worker:
 
 
 async def _result(
-    index: int, seconds: float, failure: str | None, value: bytes, files: Mapping[str, bytes], out: Path | None
+    index: int, seconds: float, failure: str | None, value: bytes, files: Mapping[str, bytes], work: WorkRange
 ) -> ItemResult:
     """Parse the value, write the files, and return the result."""
-    if failure is None and files and out is None:
+    if failure is None and files and work.out is None:
         failure = "The program wrote files, which this task does not accept."
     if failure is not None:
         return ItemResult(index, seconds, failure=failure)
@@ -214,8 +215,8 @@ async def _result(
         parsed = read_json(value) if len(value) <= SMALL_BYTES else await asyncio.to_thread(read_json, value)
     except ValueError as error:
         return ItemResult(index, seconds, failure=f"The item's value is not valid JSON: {error}.")
-    if files and out is not None:
-        await asyncio.to_thread(_write, out / str(index), files)
+    if files and work.out is not None:
+        await asyncio.to_thread(_write, work.out / str(index), files, bytes.fromhex(work.out_key))
     return ItemResult(index, seconds, parsed, files=tuple(files))
 
 
@@ -238,7 +239,7 @@ def _link(folder: Path, files: Mapping[str, Path]) -> dict[str, str]:
     return {name: str(folder / name) for name in files}
 
 
-def _write(folder: Path, files: Mapping[str, bytes]) -> None:
+def _write(folder: Path, files: Mapping[str, bytes], public_key: bytes) -> None:
     folder.mkdir(mode=0o700, parents=True)
     for name, content in files.items():
-        (folder / name).write_bytes(content)
+        (folder / name).write_bytes(seal_task_file(public_key, content) if public_key else content)

@@ -346,6 +346,17 @@ def _request_of(rpc: str, values: Sequence[Any]) -> Any:
     return getattr(operator_pb2, message.name)(**fields)
 
 
+def query_blocking(folder: Path, topic: Topic[T]) -> T:
+    """Like `OperatorClient.query`, for code without an event loop. Raises `OperatorError`."""
+    with grpc.insecure_channel(f"unix:{socket_path(folder)}") as channel:
+        stub = operator_pb2_grpc.OperatorStub(channel)  # type: ignore[no-untyped-call]
+        query = operator_pb2.Query(topic=topic.name, arguments="{}")
+        try:
+            return cast(T, _document(stub.Read(query, timeout=CALL_TIMEOUT_S, metadata=to_metadata(caller()))))
+        except grpc.RpcError as error:
+            raise DaemonUnreachable(f"the daemon of {folder} did not answer") from error
+
+
 def _document(reply: operator_pb2.Json) -> Any:
     return decode_layouts(json.loads(reply.text), reply.layouts)
 

@@ -192,7 +192,9 @@ class Collector:
         try:
             staged = await self._stage_serially(collect, stage)
         except (DocumentError, CorruptSources) as error:
-            return _Fault(INVALID, f"the result of the range starting at item {range_id.item} is invalid: {error}")
+            # The parser's error quotes the result, which may have rows.
+            details = "" if task.terms.sources else f": {error}"
+            return _Fault(INVALID, f"the result of the range starting at item {range_id.item} is invalid{details}")
         if staged is None:
             return None
         samples = []

@@ -6,35 +6,37 @@ recovery. An unexpected error fails only the range or task in which it occurs.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from node.base.codec import encode
-from node.base.ports import Clock, StateReader, Writes
-from node.base.types import Digest, Height, OrgId, data_owner
-from node.base.work import WorkEngine, WorkError
+from node.base.crypto.task_files import task_key
+from node.base.ports import Writes
+from node.base.types import Digest, Height, data_owner
+from node.base.work import WorkError
 from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, Probe, RunRange, Submission, Worker, pools
 from node.core.tasks.attempts import spans_to_retry
 from node.core.tasks.owner import FORBIDDEN, ITEMS_FAILED, as_reason
 from node.engine.capability import Capability
-from node.engine.exchange import CorruptSources, Fetcher
+from node.engine.exchange import CorruptSources
 from node.engine.tasks.capacity import CapacityTracker
 from node.engine.tasks.collector import Collector, Verification
+from node.engine.tasks.dependencies import TaskDependencies
 from node.engine.tasks.documents import DocumentError, read_results
 from node.engine.tasks.errors import CannotRun, NotPermitted, ResultsMissing, internal_error, isolate_errors
 from node.engine.tasks.finisher import Finisher
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.items import attempts
 from node.engine.tasks.journal import has_remains
-from node.engine.tasks.own_inputs import DataKeys
 from node.engine.tasks.permissions import Permissions
+from node.engine.tasks.plain_copies import PlainCopies
 from node.engine.tasks.requests import Serving
-from node.engine.tasks.runner import DataSets, PoolSpec, RangeRunner, ReleasePolicy
+from node.engine.tasks.runner import PoolSpec, RangeRunner
 from node.engine.tasks.store import TaskStore
+from node.engine.tasks.upgrade import encrypt_plain_files
 from node.ledger.contracts import access, membership, resources, tasks
 from node.ledger.contracts.contract import View, touches, view
 from node.ledger.contracts.tasks import RangeId, Span, Task
@@ -51,35 +53,6 @@ RELOAD_MS = 300_000
 REMAINS_MS = 900_000
 """How long a lender keeps the finished items of a stopped task for its owner."""
 
-Submit = Callable[[str, str, bytes], Awaitable[str]]
-"""(contract, method, payload): waits until the transaction is committed, and returns the reason if it was rejected."""
-
-
-@dataclass(frozen=True, slots=True)
-class TaskDependencies:
-    """The parts of the member that tasks use."""
-
-    org: OrgId
-    state: StateReader
-    clock: Clock
-    fetcher: Fetcher
-    work: WorkEngine
-    folder: Path
-    submit: Submit
-    why_not_allowed: Callable[[Digest, Task], str | None]
-    """Returns the reason to decline the task's program, or None to run it."""
-    data: DataSets
-    leaving: ReleasePolicy
-    log: Callable[[str], None]
-    why_stopped: Callable[[Digest, Task], str | None] = lambda _id, _task: None
-    """Returns why this member's consent no longer holds, for causes that are not on the ledger."""
-    data_keys: DataKeys = tuple
-    """They decrypt the inputs of this member's tasks."""
-    is_remote: Callable[[Task], bool] = lambda _task: False
-    """Whether a remote user of this member submitted the task."""
-    is_forbidden: Callable[[Task], bool] = lambda _task: False
-    """Whether it is such a task, and its program is no longer allowed."""
-
 
 class TaskEngine(Capability):
     """Runs one member's tasks and leases."""
@@ -88,8 +61,9 @@ class TaskEngine(Capability):
         self._parts = parts
         self._org = parts.org
         self._state = parts.state
-        self._task_store = TaskStore(parts.folder)
-        self._inputs = InputStore(parts.org, self._task_store, parts.fetcher, self._task, parts.data_keys)
+        self._task_store = TaskStore(parts.folder, lambda: [task_key(key) for key in parts.data_keys()])
+        self._copies = PlainCopies(parts.folder, parts.memory_folder)
+        self._inputs = InputStore(parts.org, self._task_store, parts.fetcher, self._task, parts.data_keys, self._copies)
         self._permissions = Permissions(
             parts.org,
             parts.state,
@@ -157,8 +131,12 @@ class TaskEngine(Capability):
     async def run(self) -> None:
         self._reset()
         await asyncio.to_thread(self._task_store.clear_stages)
+        await asyncio.to_thread(self._copies.clear)
+        await asyncio.to_thread(encrypt_plain_files, self._parts.folder, self._task_store.cipher)
         await self._capacity.refresh()
-        async with asyncio.TaskGroup() as group:
+        async with AsyncExitStack() as stack:
+            stack.callback(self._copies.clear)
+            group = await stack.enter_async_context(asyncio.TaskGroup())
             group.create_task(self._runner_loop(group))
             group.create_task(self._owner_loop(group))
             group.create_task(self._clean())
@@ -303,7 +281,8 @@ class TaskEngine(Capability):
     async def _adopt(self, effect: RunRange) -> tuple[Span, ...]:
         """Store the results of a range of this member's own task. Returns the items to run again."""
         range_id, store = effect.range_id, self._task_store
-        outcomes = await asyncio.to_thread(lambda: read_results(store.run_result(range_id).read_bytes(), effect.count))
+        content = await asyncio.to_thread(store.cipher.read, store.run_result(range_id))
+        outcomes = await asyncio.to_thread(read_results, content, effect.count)
         failed = await asyncio.to_thread(store.adopt, range_id, self._org, outcomes)
         self._owner.record_items(range_id.task, count=effect.count, failed=len(failed))
         if not failed:

@@ -9,16 +9,18 @@ from typing import Any
 
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
-from node.base.work import ITEM_FILES, VALUES_FILE, WorkError
+from node.base.work import ITEM_FILES, VALUES_FILE, ItemResult, WorkError
 from node.core.tasks import refusals
+from node.edge.storage.files import make_private_folder
 from node.engine.tasks.collector import Collector
-from node.engine.tasks.documents import REMAINS, DocumentError, Inputs, read_remains
+from node.engine.tasks.documents import FAILURE_CHARACTERS_MAX, REMAINS, DocumentError, Inputs, Outcome, read_remains
 from node.engine.tasks.errors import NotPermitted, ResultsMissing, internal_error, isolate_errors
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.items import Tally, begin_retry, conclude, lineage_of, with_earlier
 from node.engine.tasks.journal import gather_remains, has_remains
+from node.engine.tasks.redaction import redacted
 from node.engine.tasks.runner import PoolSpec, RangeRunner
-from node.engine.tasks.store import TaskStore
+from node.engine.tasks.store import COMBINE, TaskStore
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import RangeId, Task, TaskState
@@ -111,7 +113,10 @@ class Finisher:
 
     async def _combine(self, id_: Digest, task: Task, pool: PoolSpec) -> tuple[Tally, Any, str | None]:
         """Returns the tally of the items, the combined value, and the failure message if combining failed."""
-        tally, stage = Tally(), await asyncio.to_thread(self.task_store.new_stage)
+        # The values are not encrypted, so they stay among the results. A restart may have left some.
+        tally, stage = Tally(), self.task_store.results(id_) / "combining"
+        await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
+        await asyncio.to_thread(make_private_folder, stage)
         with isolate_errors(id_):
             try:
                 reads_files = await self._begin_combining(id_, task)
@@ -119,12 +124,25 @@ class Finisher:
                 if task.terms.items and not tally.done:
                     return tally, None, None
                 combined = await self.runner.combine(id_, task, stage if reads_files else stage / VALUES_FILE, pool)
-                return tally, combined.value, combined.failure
-            except (WorkError, NotPermitted, ResultsMissing) as error:
+                return tally, combined.value, await self._stored_failure(id_, combined)
+            except WorkError as error:
+                return tally, None, await self._stored_failure(id_, ItemResult(0, 0, failure=str(error)))
+            except (NotPermitted, ResultsMissing) as error:
                 return tally, None, str(error)
             finally:
                 await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
         return tally, None, internal_error(self.org)
+
+    async def _stored_failure(self, id_: Digest, combined: ItemResult) -> str | None:
+        """The failure of `combine` for result.json. That of a task on data is redacted, and logged in full."""
+        book = view(self.state, tasks.NAME)
+        # A retry combines the values of the earlier tasks, but names only the data sets that it reads again.
+        family = [tasks.task(book, one) for one in await asyncio.to_thread(with_earlier, self.task_store, id_)]
+        if combined.failure is None or all(task is not None and not task.terms.sources for task in family):
+            return combined.failure
+        ended = Outcome(seconds=combined.seconds, failure=combined.failure[:FAILURE_CHARACTERS_MAX], log=combined.log)
+        await asyncio.to_thread(self.task_store.keep_log, id_, COMBINE, ended)
+        return redacted(combined.failure, self.org)
 
     async def _begin_combining(self, id_: Digest, task: Task) -> bool:
         """Returns whether `combine` may read the items' files. A Dask worker would get them all, even unread."""

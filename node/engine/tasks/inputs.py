@@ -1,9 +1,9 @@
 """Loads a task's inputs: the document with its program and items, and the files that it lists."""
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from node.base.types import Digest, OrgId
@@ -17,6 +17,7 @@ from node.engine.tasks.documents import (
     read_inputs,
 )
 from node.engine.tasks.own_inputs import DataKeys
+from node.engine.tasks.plain_copies import PlainCopies
 from node.engine.tasks.requests import TaskInput
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.tasks import Task
@@ -39,12 +40,16 @@ class InputStore:
         fetcher: Fetcher,
         task_of: Callable[[Digest], Task | None],
         data_keys: DataKeys = tuple,
+        copies: PlainCopies | None = None,
     ) -> None:
         self._org = org
         self._task_store = task_store
         self._fetcher = fetcher
         self._task_of = task_of
         self._data_keys = data_keys
+        self._copies = copies or PlainCopies(task_store.folder, None)
+        self._readers: Counter[tuple[Digest, str]] = Counter()
+        """How many running steps use each copy."""
         self._documents: dict[_Key, tuple[Inputs, int]] = {}
         """Each task's document and its size."""
         self._digests: dict[_Key, frozenset[str]] = {}
@@ -71,15 +76,22 @@ class InputStore:
             return 1 if task.terms.sources else (await self.get(id_, task)).attempts
         return 1
 
-    async def files(self, id_: Digest, task: Task, wanted: Mapping[str, str]) -> Mapping[str, Path]:
-        """The paths of the `wanted` files (name to SHA-256). Raises `DocumentError`, `OSError`, `CorruptSources`."""
-        paths, size = {}, 0
-        for name, digest in wanted.items():
-            paths[name] = await self._content(id_, task, Digest(bytes.fromhex(digest)), INPUT_FILE_BYTES_MAX)
-            size += paths[name].stat().st_size
-            if size > INPUT_FILES_BYTES_MAX:
-                raise DocumentError(f"an item's files exceed {INPUT_FILES_BYTES_MAX >> 30} GiB in total")
-        return paths
+    @asynccontextmanager
+    async def files(self, id_: Digest, task: Task, start: int, count: int) -> AsyncIterator[Mapping[str, Path]]:
+        """Decrypted copies of the files that these items need, by name. Only those of all items outlast the context.
+
+        Raises `DocumentError`, `OSError`, `CorruptSources`.
+        """
+        inputs = await self.get(id_, task)
+        wanted = inputs.files_of(start, count)
+        used = Counter((id_, digest) for digest in wanted.values())
+        self._readers += used
+        try:
+            yield await self._copied(id_, task, wanted)
+        finally:
+            self._readers -= used
+            for digest in set(wanted.values()).difference(inputs.files_of(0, 0).values()):
+                self._drop_if_unused(id_, digest)
 
     def digests(self, id_: Digest) -> frozenset[str]:
         """The SHA-256 of every input of this member's task. Empty if its document is missing."""
@@ -92,46 +104,64 @@ class InputStore:
         return self._digests[key]
 
     def retain(self, tasks: Collection[Digest]) -> None:
-        """Evict all other tasks from the cache."""
+        """Evict all other tasks from the cache, and delete their decrypted files."""
         self._documents = {key: entry for key, entry in self._documents.items() if key[0] in tasks}
         self._digests = {key: digests for key, digests in self._digests.items() if key[0] in tasks}
+        for id_, digest in self._copies.others_than(tasks):
+            self._drop_if_unused(id_, digest)
+
+    def _drop_if_unused(self, id_: Digest, digest: str) -> None:
+        if not self._readers[id_, digest]:
+            self._copies.drop(id_, digest)
+
+    async def _copied(self, id_: Digest, task: Task, wanted: Mapping[str, str]) -> dict[str, Path]:
+        paths, size = {}, 0
+        for name, digest in wanted.items():
+            if (path := self._copies.get(id_, digest)) is None:
+                content = await self._content(id_, task, Digest(bytes.fromhex(digest)), INPUT_FILE_BYTES_MAX)
+                path = await asyncio.to_thread(self._copies.put, id_, digest, content)
+            paths[name] = path
+            size += path.stat().st_size
+            if size > INPUT_FILES_BYTES_MAX:
+                raise DocumentError(f"an item's files exceed {INPUT_FILES_BYTES_MAX >> 30} GiB in total")
+        return paths
 
     async def _read(self, id_: Digest, task: Task) -> tuple[Inputs, int]:
         key = _key(id_, task)
         async with self._reading[task.owner]:
             if key in self._documents:
                 return self._documents[key]
-            path = await self._content(id_, task, task.terms.inputs, DOCUMENT_BYTES_MAX)
-            inputs = await asyncio.to_thread(lambda: read_inputs(path.read_bytes(), task.terms.items))
-        entry = self._documents[key] = inputs, path.stat().st_size
+            content = await self._content(id_, task, task.terms.inputs, DOCUMENT_BYTES_MAX)
+            inputs = await asyncio.to_thread(read_inputs, content, task.terms.items)
+        entry = self._documents[key] = inputs, len(content)
         while len(self._documents) > CACHED_MAX or (
             len(self._documents) > 1 and sum(size for _, size in self._documents.values()) > CACHED_BYTES_MAX
         ):
             del self._documents[next(iter(self._documents))]
         return entry
 
-    async def _content(self, id_: Digest, task: Task, digest: Digest, bytes_max: int) -> Path:
+    async def _content(self, id_: Digest, task: Task, digest: Digest, bytes_max: int) -> bytes:
         path = self._task_store.received(id_, digest.hex())
         if path.exists():
-            return path
+            return await asyncio.to_thread(self._task_store.cipher.read, path)
         if task.owner == self._org:
-            return await asyncio.to_thread(self._own_content, id_, digest.hex())
+            return await asyncio.to_thread(self._own_content, id_, task, digest)
         piece = File(TaskInput(id_, digest), digest, bytes_max)
         await self._fetcher.fetch(Search(piece, lambda: [task.owner]))
-        await asyncio.to_thread(lambda: self._task_store.keep_received(id_, digest.hex(), piece.content))
-        return path
+        content = await asyncio.to_thread(lambda: piece.content)
+        await asyncio.to_thread(self._task_store.keep_received, id_, digest.hex(), content)
+        return content
 
-    def _own_content(self, id_: Digest, digest: str) -> Path:
-        """A program needs a file that it can open, so an encrypted input gets a copy until the task ends."""
-        plain = self._task_store.inputs.path(digest)
-        if plain.exists():
-            return plain
+    def _own_content(self, id_: Digest, task: Task, digest: Digest) -> bytes:
         try:
-            content = self._task_store.inputs.read(digest, self._data_keys)
+            content = self._task_store.inputs.read(digest.hex(), self._data_keys)
         except FileNotFoundError:
-            raise DocumentError(f"{plain} is missing: stop the task and run it again") from None
-        self._task_store.keep_received(id_, digest, content)
-        return self._task_store.received(id_, digest)
+            path = self._task_store.inputs.path(digest.hex())
+            raise DocumentError(f"{path} is missing: stop the task and run it again") from None
+        if digest == task.terms.inputs:
+            # For `lepton program show`, which has no data key.
+            self._task_store.keep_received(id_, digest.hex(), content)
+        return content
 
 
 def _key(id_: Digest, task: Task) -> _Key:

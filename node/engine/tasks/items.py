@@ -16,10 +16,12 @@ from typing import Any, NamedTuple
 
 from node.base.types import Digest, OrgId
 from node.base.work import VALUES_FILE
-from node.edge.storage.files import PRIVATE_MODE, write_atomically, write_parts_atomically
+from node.edge.storage.files import PRIVATE_MODE, make_private_folder, write_atomically, write_parts_atomically
+from node.engine.tasks.cipher import Cipher
 from node.engine.tasks.documents import REMAINS, Outcome
 from node.engine.tasks.errors import ResultsMissing
-from node.engine.tasks.store import Collected, TaskStore, link_files
+from node.engine.tasks.links import link_files
+from node.engine.tasks.store import Collected, TaskStore
 from node.ledger.contracts.tasks.types import ITEMS_MAX
 
 ITEMS = "items.jsonl"
@@ -117,7 +119,7 @@ def conclude(task_store: TaskStore, task: Digest, stage: Path, *, stages_files: 
         missing_items(task_store, lineage.earlier)
     earlier = () if lineage is None else _final(task_store, lineage.earlier)
     merged = heapq.merge(earlier, attempts(task_store, task), key=attrgetter("item"))
-    with_files = set()
+    with_files, cipher = set(), task_store.cipher
 
     def lines() -> Iterator[bytes]:
         for item, group in groupby(merged, key=attrgetter("item")):
@@ -129,7 +131,8 @@ def conclude(task_store: TaskStore, task: Digest, stage: Path, *, stages_files: 
             else:
                 if outcome.files:
                     with_files.add(str(item))
-                    _keep_files(files, outcome.files, results / "files" / str(item))
+                    is_final = files.parent.name == "files"
+                    _keep_files(files, outcome.files, results / "files" / str(item), None if is_final else cipher)
                 if stages_files:
                     link_files(results / "files" / str(item), outcome.files, stage / str(tally.done))
                 values.write(("," if tally.done else "") + json.dumps(outcome.value))
@@ -147,11 +150,18 @@ def conclude(task_store: TaskStore, task: Digest, stage: Path, *, stages_files: 
     return tally
 
 
-def _keep_files(source: Path, names: Iterable[str], target: Path) -> None:
+def _keep_files(source: Path, names: Iterable[str], target: Path, cipher: Cipher | None) -> None:
+    """The files of an earlier task's result are already decrypted, and need no `cipher`."""
     # Release 0.6.0 put them at the target as soon as they arrived.
-    if source.exists() or not target.exists():
-        shutil.rmtree(target, ignore_errors=True)
+    if target.exists() and not source.exists():
+        return
+    shutil.rmtree(target, ignore_errors=True)
+    if cipher is None:
         link_files(source, names, target)
+        return
+    make_private_folder(target)
+    for name in names:
+        write_atomically(target / name, cipher.read(source / name), mode=PRIVATE_MODE)
 
 
 def _final(task_store: TaskStore, task: Digest) -> Iterator[Ended]:

@@ -1,6 +1,5 @@
 """Stores each item's outcome as it ends, so that it outlasts a crash, a stop and the other items of its range."""
 
-import hashlib
 import shutil
 import threading
 from collections import Counter, deque
@@ -11,7 +10,8 @@ from pathlib import Path
 from node.base.types import Digest
 from node.base.work import ItemResult
 from node.engine.tasks.documents import DOCUMENT_BYTES_MAX, REMAINS, Outcome, outcome, write_results
-from node.engine.tasks.store import TaskStore, link_files
+from node.engine.tasks.links import link_files
+from node.engine.tasks.store import TaskStore
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.tasks import RangeId, TaskState
@@ -66,9 +66,7 @@ class ItemJournal:
                 ended = self.outcomes[result.index] = self._outcome(result, files)
                 lines.append(ended.model_copy(update={"start": self._range_id.start + result.index}).encode())
             if lines and self._is_stored:
-                with self._task_store.run_journal(self._range_id).open("ab") as journal:
-                    # The first line break ends a line that a crash has cut off.
-                    journal.write(b"\n" + b"\n".join(lines))
+                self._task_store.cipher.append(self._task_store.run_journal(self._range_id), lines)
 
     def _outcome(self, result: ItemResult, files: Path) -> Outcome:
         digests = {}
@@ -76,7 +74,7 @@ class ItemJournal:
             target = self._task_store.run_file(self._range_id, result.index, "")
             shutil.rmtree(target, ignore_errors=True)
             files.rename(target)
-            digests = {name: _digest(target / name) for name in result.files}
+            digests = {name: self._task_store.cipher.digest(target / name) for name in result.files}
         has_failed = result.failure is not None
         self._logged[has_failed] += len(result.log)
         if result.log and self._logged[has_failed] > LOGS_CHARACTERS_MAX:
@@ -86,13 +84,13 @@ class ItemJournal:
 
 def read_journal(task_store: TaskStore, range_id: RangeId) -> dict[int, Outcome]:
     """The intact outcomes of a range, by index. Blocks, and raises `OSError`."""
-    outcomes = {}
-    with suppress(FileNotFoundError), task_store.run_journal(range_id).open("rb") as journal:
-        for line in journal:
-            with suppress(ValueError, FileNotFoundError):
+    outcomes, cipher = {}, task_store.cipher
+    with suppress(FileNotFoundError):
+        for line in cipher.lines(task_store.run_journal(range_id)):
+            with suppress(ValueError, OSError):
                 stored = Outcome.model_validate_json(line)
                 index = (stored.start or 0) - range_id.start
-                files = {name: _digest(task_store.run_file(range_id, index, name)) for name in stored.files}
+                files = {name: cipher.digest(task_store.run_file(range_id, index, name)) for name in stored.files}
                 if files == stored.files:
                     outcomes[index] = stored.model_copy(update={"start": None})
     return outcomes
@@ -115,7 +113,7 @@ def gather_remains(task_store: TaskStore, task: Digest) -> bytes:
     """
     remains, ranges = RangeId(task, REMAINS), task_store.runs_of(task)
     if task_store.run_result(remains).exists():
-        return task_store.run_result(remains).read_bytes()
+        return task_store.cipher.read(task_store.run_result(remains))
     chosen: dict[int, tuple[Outcome, Path]] = {}
     size = ENVELOPE_BYTES
     for range_id in ranges:
@@ -132,8 +130,3 @@ def gather_remains(task_store: TaskStore, task: Digest) -> bytes:
             link_files(folder, ended.files, task_store.run_file(remains, index, ""))
         task_store.keep_run(remains, content, is_held=False)
     return content
-
-
-def _digest(path: Path) -> str:
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()

@@ -118,7 +118,8 @@ class Serving:
     def _result(self, asker: OrgId, request: TaskResult) -> Chunks:
         if request.start == REMAINS:
             return self._remains(request.task)
-        return _file(self._task_store.run_result(RangeId(request.task, request.start)).read_bytes)
+        path = self._task_store.run_result(RangeId(request.task, request.start))
+        return _file(partial(self._task_store.cipher.read, path))
 
     async def _remains(self, task: Digest) -> Chunks:
         async with self._gathering:
@@ -134,11 +135,11 @@ class Serving:
 
     def _released_file(self, request: TaskResultFile) -> bytes:
         """Only what the released results list has passed the size limit and the review, whatever the ledger shows."""
-        range_id = RangeId(request.task, request.start)
+        range_id, read = RangeId(request.task, request.start), self._task_store.cipher.read
         # This member wrote the document, so the quick parser is safe.
-        items = json.loads(self._task_store.run_result(range_id).read_bytes())["items"]
+        items = json.loads(read(self._task_store.run_result(range_id)))["items"]
         listed = items[request.index]["files"][request.name]
-        content = self._task_store.run_file(range_id, request.index, Path(request.name).name).read_bytes()
+        content = read(self._task_store.run_file(range_id, request.index, Path(request.name).name))
         if hashlib.sha256(content).hexdigest() != listed:
             raise ValueError("the file has changed since its release")
         return content

@@ -1,12 +1,11 @@
 """Runs ranges of items on this member's work engine, and stores their results until they are collected."""
 
 import asyncio
-import hashlib
 import re
 import shutil
 import tempfile
-from collections.abc import Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Protocol
@@ -31,6 +30,7 @@ from node.engine.tasks.errors import CannotRun, NotPermitted, internal_error, is
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.journal import ItemJournal
 from node.engine.tasks.permissions import Permissions
+from node.engine.tasks.redaction import redacted
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import RangeId, Span, Task
@@ -134,7 +134,7 @@ class RangeRunner:
                 await self._keep(range_, task, _all_failed(count, internal_error(self._org)))
         while self._permissions.why_not_granted(range_, task) is None:
             if result.exists():
-                return Digest(hashlib.sha256(await asyncio.to_thread(result.read_bytes)).digest())
+                return Digest(bytes.fromhex(await asyncio.to_thread(self._task_store.cipher.digest, result)))
             await asyncio.sleep(POLL_S)
         return None
 
@@ -143,13 +143,9 @@ class RangeRunner:
 
         Raises `WorkError`, `NotPermitted`.
         """
-        try:
-            _require_items(task, item, 1)
-            inputs = await self._inputs.get(id_, task)
-            files = await self._inputs.files(id_, task, inputs.files_of(item, 1))
-        except (DocumentError, CorruptSources) as error:
-            raise WorkError(str(error)) from error
-        with tempfile.TemporaryDirectory(prefix="lepton-again-") as folder:
+        async with AsyncExitStack() as stack:
+            inputs, files = await stack.enter_async_context(self._own_inputs(id_, task, item, 1))
+            folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="lepton-again-"))
             values = [inputs.item(item)] * max(1, repeats)
             work = WorkRange(
                 inputs.program,
@@ -169,21 +165,30 @@ class RangeRunner:
 
         Raises `WorkError`, `NotPermitted`, `OSError`.
         """
-        try:
-            inputs = await self._inputs.get(id_, task)
-            files = await self._inputs.files(id_, task, inputs.files_of(0, 0))
-        except (DocumentError, CorruptSources) as error:
-            raise WorkError(str(error)) from error
         out = self._task_store.results(id_) / "combined"
         # A restart may have interrupted an earlier attempt.
         await asyncio.to_thread(shutil.rmtree, out, ignore_errors=True)
-        work = WorkRange(inputs.program, [None], inputs.config, "combine", data=values, files=files, out=out)
         # The items may have needed a larger machine than their owner has.
         memory_mb = min(task.terms.needs.memory_mb, pool.amount.memory_mb)
         if pool.amount.lacking(task.terms.needs) and memory_mb > 0:
             task = replace(task, terms=replace(task.terms, needs=Amount(1, memory_mb)))
-        (result,) = await self._results(work, task, inputs, pool)
+        async with self._own_inputs(id_, task, 0, 0) as (inputs, files):
+            work = WorkRange(inputs.program, [None], inputs.config, "combine", data=values, files=files, out=out)
+            (result,) = await self._results(work, task, inputs, pool)
         return result
+
+    @asynccontextmanager
+    async def _own_inputs(
+        self, id_: Digest, task: Task, start: int, count: int
+    ) -> AsyncIterator[tuple[Inputs, Mapping[str, Path]]]:
+        """The document of this member's task, and the files of these items. Raises `WorkError`."""
+        try:
+            if count:
+                _require_items(task, start, count)
+            async with self._inputs.files(id_, task, start, count) as files:
+                yield await self._inputs.get(id_, task), files
+        except (DocumentError, CorruptSources) as error:
+            raise WorkError(str(error)) from error
 
     async def _results(self, work: WorkRange, task: Task, inputs: Inputs, pool: PoolSpec) -> list[ItemResult]:
         """Run items and return their results in order. Raises `WorkError`, `NotPermitted`."""
@@ -200,6 +205,8 @@ class RangeRunner:
             timeout_ms = min(timeout_ms, inputs.item_timeout_ms)
         return replace(
             work,
+            # The files of `combine` are part of the finished result.
+            out_key=self._task_store.cipher.public_key.hex() if work.function == "run" else "",
             needs=_resources(task.terms.needs),
             item_timeout_s=timeout_ms / 1000,
             is_foreign=task.owner != self._org,
@@ -271,8 +278,16 @@ class RangeRunner:
         except WorkError as error:
             if task.owner == self._org or task.terms.sources:
                 raise
-            self._log(f"cannot run task {range_.task.hex()[:12]}: {error}")
+            await asyncio.to_thread(self._log_load_error, range_, error)
             raise CannotRun(_public_reason(error, inputs.source)) from error
+
+    def _log_load_error(self, range_: RangeId, error: WorkError) -> None:
+        """The program's own error may quote the task's files, so the daemon's log doesn't get it."""
+        reason = str(error)
+        if reason.startswith("The program"):
+            self._task_store.keep_log(range_.task, range_.item, _all_failed(1, reason)[0])
+            reason = f"{without_details(reason)}. For the reason, run: lepton task logs {range_.task.hex()[:12]}"
+        self._log(f"cannot run task {range_.task.hex()[:12]}: {reason}")
 
     async def _run_spans(self, run: _Running, inputs: Inputs, spans: list[Span]) -> None:
         """Run them side by side: after a restart, the first one may be an item that hangs."""
@@ -285,7 +300,6 @@ class RangeRunner:
 
     async def _run_span(self, run: _Running, inputs: Inputs, span: Span) -> None:
         range_, task, first = run.range_id, run.task, run.range_id.item + span.offset
-        files = await self._inputs.files(range_.task, task, inputs.files_of(first, span.count))
         out = await asyncio.to_thread(self._task_store.new_out, range_)
 
         def ended(result: ItemResult) -> None:
@@ -294,6 +308,7 @@ class RangeRunner:
             run.on_item(round(result.seconds * 1000))
 
         async with AsyncExitStack() as stack:
+            files = await stack.enter_async_context(self._inputs.files(range_.task, task, first, span.count))
             data = None
             if task.terms.sources:
                 key = Digest(digest("lepton/task-data", range_.task, str(range_.start).encode()))
@@ -314,12 +329,14 @@ class RangeRunner:
 
     def _store(self, range_: RangeId, task: Task, outcomes: list[Outcome], is_reviewed: bool) -> None:
         uses_data = bool(task.terms.sources) and self._permissions.is_untrusted(task)
+        if task.terms.sources:
+            self._task_store.keep_log(range_.task, range_.item, outcomes[0])
+            outcomes = [self._redact(range_, item) for item in outcomes]
         if uses_data:
-            self._task_store.keep_log(range_, outcomes[0])
-            outcomes = [without_time(self._redact(range_, item)) for item in outcomes]
+            outcomes = list(map(without_time, outcomes))
         content = write_results(outcomes)
         size = len(content) + sum(
-            self._task_store.run_file(range_, index, name).stat().st_size
+            self._task_store.cipher.size(self._task_store.run_file(range_, index, name))
             for index, item in enumerate(outcomes)
             for name in item.files
         )
@@ -335,7 +352,7 @@ class RangeRunner:
                 # The owner would exclude this member for a document that it rejects.
                 read_results(content, len(outcomes))
             except DocumentError as error:
-                failure = "The results cannot be sent" + ("." if uses_data else f": {error}")
+                failure = "The results cannot be sent" + ("." if task.terms.sources else f": {error}")
         if failure is not None:
             self._task_store.drop_files(range_)
             content = write_results(_all_failed(len(outcomes), failure))
@@ -343,13 +360,12 @@ class RangeRunner:
 
     def _redact(self, range_: RangeId, item: Outcome) -> Outcome:
         """Drop the log and redact a failure. Errors can quote cell values, and a task's author can provoke them."""
-        if item.failure is None or without_details(item.failure) == item.failure:
+        if item.failure is None:
             return item.model_copy(update={"log": ""})
-        self._log(f"task {range_.task.hex()[:12]} failed on this member's data: {item.failure}")
-        failure = (
-            f"{without_details(item.failure)}. The reason may quote rows, so it is only in the log of {self._org}."
-        )
-        return Outcome(seconds=item.seconds, failure=failure[:FAILURE_CHARACTERS_MAX])
+        if (failure := redacted(item.failure, self._org)) != item.failure:
+            short = range_.task.hex()[:12]
+            self._log(f"task {short} failed on this member's data; for the reason, run: lepton task logs {short}")
+        return Outcome(seconds=item.seconds, failure=failure)
 
 
 async def _flush(journal: ItemJournal) -> None:

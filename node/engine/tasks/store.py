@@ -1,17 +1,18 @@
 """Persistent storage for task inputs and results in the member's folder. All methods block.
 
-::
+Files with content are encrypted, except for `plain/` and a task's `items.jsonl`, `files/`, `combined/` and result::
 
     inputs/                          the inputs of this member's tasks: see `own_inputs`
     origins/<sha256>                 the sizes and digests of the files behind a document, before any was split
-    received/<task>/<sha256>         the fetched or decrypted inputs of a task, until it ends
+    received/<task>/<sha256>         the inputs of a task that runs here, until it ends
+    plain/                           their decrypted copies that don't fit into memory: see `plain_copies`
     runs/<task>-<start>/journal      the outcomes of the items of a running range, as they end
     runs/<task>-<start>/result       the results of a range that ran here, until the task's owner has verified them
     runs/<task>-<start>/held         the same, while they await the operator's review
     runs/<task>-<start>/out/<i>/     files that an item wrote
     held/<task>                      empty; the task has had results to review here
-    logs/<task>/<item>               the failure and output of another member's item on this member's data
-    staging/<random>/                results and files that are not verified yet, and the values for `combine`
+    logs/<task>/<item>               a failure and output that may not leave: see `keep_log`
+    staging/<random>/                results and files that are not verified yet
     results/<task>/begun             empty; its time is when the daemon first saw the task
     results/<task>/<start>           the results and the runner of a range of this member's task
     results/<task>/<start>-<org>     the same from a further runner, if the first had failures, and a runner's remains
@@ -28,13 +29,12 @@
 
 import hashlib
 import json
-import os
 import re
 import secrets
 import shutil
 import threading
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -42,6 +42,7 @@ from typing import Any, NamedTuple
 from node.base.jsonreader import JsonArray
 from node.base.types import Digest, OrgId
 from node.edge.storage.files import OS_FILES, PRIVATE_MODE, make_private_folder, write_atomically
+from node.engine.tasks.cipher import Cipher, TaskKeys, is_encrypted
 from node.engine.tasks.documents import (
     REMAINS,
     Outcome,
@@ -58,6 +59,8 @@ from node.ledger.contracts.tasks import RangeId
 SWEEP_AGE_S = 3_600.0
 KEPT_S = 7 * 24 * 3_600.0
 """How long inputs are kept for a retry, and the logs of items on this member's data."""
+COMBINE = -1
+"""The item under which the failure of `combine` is logged."""
 RESULT = "result.json"
 RETRYABLE = "retryable"
 STAGED = "outcomes"
@@ -78,8 +81,10 @@ class Collected(NamedTuple):
 class TaskStore:
     """One member's task files. Methods raise `OSError`."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, folder: Path, keys: TaskKeys = tuple) -> None:
+        """Listing and deleting files needs no `keys`."""
+        self.folder = folder
+        self.cipher = Cipher(keys)
         self.inputs = OwnInputs(folder)
         self._replacing = threading.Lock()
         """Two members may have run the same range: its outcomes and its files must come from one of them."""
@@ -96,11 +101,11 @@ class TaskStore:
         """Store the size and SHA-256 of each file from which a task's inputs were made."""
         lines = [f"{size} {digest.hex()}\n" for size, digest in sorted({*files, *self.origins(document)})]
         if lines:
-            self._write(self._folder / "origins" / document.hex(), "".join(lines).encode())
+            self._write(self.folder / "origins" / document.hex(), "".join(lines).encode())
 
     def origins(self, document: Digest) -> list[tuple[int, Digest]]:
         """What `keep_origins` has stored for the inputs document with this SHA-256."""
-        path = self._folder / "origins" / document.hex()
+        path = self.folder / "origins" / document.hex()
         try:
             lines = path.read_text().splitlines()
             return [(int(size), Digest(bytes.fromhex(digest))) for size, digest in map(str.split, lines)]
@@ -110,30 +115,30 @@ class TaskStore:
             raise OSError(f"{path} is damaged: delete it, and run the task again") from error
 
     def received(self, task: Digest, digest: str) -> Path:
-        """The path of a task's unencrypted document or file. Tasks share none: knowing a digest must give no access."""
-        return self._folder / "received" / task.hex() / digest
+        """The path of a task's document or file. Tasks share none: knowing a digest must give no access."""
+        return self.folder / "received" / task.hex() / digest
 
     def keep_received(self, task: Digest, digest: str, content: bytes) -> None:
         """Store an input that was fetched or decrypted for a task."""
-        self._write(self.received(task, digest), content)
+        self.cipher.write(self.received(task, digest), content)
 
     def document(self, task: Digest, digest: str) -> bytes:
         """The inputs document of any member's task. Raises `FileNotFoundError`."""
         received = self.received(task, digest)
-        return (received if received.exists() else self.inputs.path(digest)).read_bytes()
+        return self.cipher.read(received) if received.exists() else self.inputs.path(digest).read_bytes()
 
     def stored_tasks(self) -> set[Digest]:
         """The tasks that have received inputs or the results of a range here."""
-        return _tasks_of([*self._folder.glob("received/*"), *self._folder.glob("runs/*")])
+        return _tasks_of([*self.folder.glob("received/*"), *self.folder.glob("runs/*")])
 
     def forget_task(self, task: Digest, *, runs: bool) -> None:
         """Delete the inputs received for a task and, with `runs`, the results of its ranges."""
-        for folder in [self.received(task, ""), *(self._folder.glob(f"runs/{task.hex()}-*") if runs else ())]:
+        for folder in [self.received(task, ""), *(self.folder.glob(f"runs/{task.hex()}-*") if runs else ())]:
             shutil.rmtree(folder, ignore_errors=True)
 
     def runs_of(self, task: Digest) -> list[RangeId]:
         """The ranges of a task that have a folder here."""
-        names = sorted(path.name for path in self._folder.glob(f"runs/{task.hex()}-*"))
+        names = sorted(path.name for path in self.folder.glob(f"runs/{task.hex()}-*"))
         return [RangeId(task, int(name.partition("-")[2])) for name in names]
 
     def run_journal(self, range_id: RangeId) -> Path:
@@ -146,15 +151,15 @@ class TaskStore:
         make_private_folder(out)
         return out
 
-    def keep_log(self, range_id: RangeId, ended: Outcome) -> None:
-        """Store the failure and the output of another member's item on this member's data."""
+    def keep_log(self, task: Digest, item: int, ended: Outcome) -> None:
+        """Store the failure and the output of a step on data, or why another member's program could not be loaded."""
         kept = Outcome(seconds=ended.seconds, failure=ended.failure, log=ended.log)
-        self._write(self._folder / "logs" / range_id.task.hex() / str(range_id.item), kept.encode())
+        self.cipher.write(self.folder / "logs" / task.hex() / str(item), kept.encode())
 
     def logs(self, task: Digest) -> dict[int, Outcome]:
         """What `keep_log` has stored, by item."""
-        paths = self._folder.glob(f"logs/{task.hex()}/[0-9]*")
-        return {int(path.name): Outcome.model_validate_json(path.read_bytes()) for path in paths}
+        paths = self.folder.glob(f"logs/{task.hex()}/[-0-9]*")
+        return {int(path.name): Outcome.model_validate_json(self.cipher.read(path)) for path in paths}
 
     def run_folder(self, range_id: RangeId) -> Path:
         """Create an empty folder for a range that is about to run."""
@@ -171,8 +176,8 @@ class TaskStore:
     def keep_run(self, range_id: RangeId, content: bytes, *, is_held: bool) -> None:
         """Store a range's results. With `is_held`, they await the operator's review."""
         if is_held:
-            self._write(self._folder / "held" / range_id.task.hex(), b"")
-        self._write(self.held_result(range_id) if is_held else self.run_result(range_id), content)
+            self._write(self.folder / "held" / range_id.task.hex(), b"")
+        self.cipher.write(self.held_result(range_id) if is_held else self.run_result(range_id), content)
         if is_held:
             self._write(self._review_marker(range_id), b"")
 
@@ -192,14 +197,14 @@ class TaskStore:
         return not all((listing / str(range_id.start)).exists() for listing in listings)
 
     def _listing(self, task: Digest, person: str) -> Path:
-        return self._folder / "listed" / task.hex() / hashlib.sha256(person.encode()).hexdigest()
+        return self.folder / "listed" / task.hex() / hashlib.sha256(person.encode()).hexdigest()
 
     def was_held(self, range_id: RangeId) -> bool:
         """Whether a range has had a result to review, even if that is deleted."""
         return self._review_marker(range_id).exists()
 
     def _review_marker(self, range_id: RangeId) -> Path:
-        return self._folder / "held-ranges" / self._run(range_id).name
+        return self.folder / "held-ranges" / self._run(range_id).name
 
     def run_result(self, range_id: RangeId) -> Path:
         """The path of a range's released results."""
@@ -211,31 +216,24 @@ class TaskStore:
 
     def waiting(self) -> list[RangeId]:
         """The ranges whose results await review."""
-        names = (path.parent.name.split("-", 1) for path in sorted(self._folder.glob("runs/*/held")))
+        names = (path.parent.name.split("-", 1) for path in sorted(self.folder.glob("runs/*/held")))
         return [RangeId(Digest(bytes.fromhex(task)), int(start)) for task, start in names]
 
     def ever_held(self) -> set[Digest]:
         """The tasks that have or have had results to review."""
-        return _tasks_of(list(self._folder.glob("held/*"))) | {range_id.task for range_id in self.waiting()}
+        return _tasks_of(list(self.folder.glob("held/*"))) | {range_id.task for range_id in self.waiting()}
 
-    def to_review(self, range_id: RangeId) -> list[dict[str, Any]]:
-        """What releasing a held result would disclose: each item's value or failure, and the paths of its files."""
-        return [
-            {
-                "value": outcome.value,
-                "failure": outcome.failure,
-                "files": [str(self.run_file(range_id, index, name)) for name in outcome.files],
-            }
-            for index, outcome in enumerate(self._held(range_id))
-        ]
+    def held(self, range_id: RangeId) -> list[Outcome]:
+        """The outcomes that await review."""
+        return Results.model_validate_json(self.cipher.read(self.held_result(range_id))).items
 
     def release(self, range_id: RangeId) -> None:
         """Release a held result to the task's owner."""
-        self._end_review(range_id, self._held(range_id))
+        self._end_review(range_id, self.held(range_id))
 
     def withhold(self, range_id: RangeId) -> None:
         """Replace a held result with a failure for each item, and delete its files."""
-        withheld = [Outcome(seconds=0, failure=WITHHELD)] * len(self._held(range_id))
+        withheld = [Outcome(seconds=0, failure=WITHHELD)] * len(self.held(range_id))
         self.drop_files(range_id)
         self._end_review(range_id, withheld)
 
@@ -249,17 +247,17 @@ class TaskStore:
 
     def new_stage(self) -> Path:
         """An empty folder on the same file system as the results. The caller deletes it."""
-        stage = self._folder / "staging" / secrets.token_hex(8)
+        stage = self.folder / "staging" / secrets.token_hex(8)
         make_private_folder(stage)
         return stage
 
     def stage_file(self, stage: Path, index: int, name: str, content: bytes) -> None:
         """Stage a file of the outcome at this index."""
-        self._write(stage / str(index) / name, content)
+        self.cipher.write(stage / str(index) / name, content)
 
     def stage_results(self, stage: Path, runner: OrgId, outcomes: JsonArray[Outcome]) -> None:
         """Stage the outcomes of a range."""
-        self._write(stage / STAGED, write_collected(runner, outcomes))
+        self.cipher.write(stage / STAGED, write_collected(runner, outcomes))
 
     def keep_results(self, range_id: RangeId, runner: OrgId, stage: Path) -> None:
         """Commit a staged range with its files.
@@ -290,7 +288,7 @@ class TaskStore:
                 if outcome.failure is not None:
                     failed.append(index)
                 for name in outcome.files:
-                    self.stage_file(stage, index, name, self.run_file(range_id, index, name).read_bytes())
+                    self.stage_file(stage, index, name, self.cipher.read(self.run_file(range_id, index, name)))
             self.stage_results(stage, org, outcomes)
             self.keep_results(range_id, org, stage)
         finally:
@@ -308,7 +306,7 @@ class TaskStore:
         for path in sorted(starts, key=lambda path: (RangeId(task, starts[path]).item, path.name)):
             # A rejected runner's results may be replaced meanwhile.
             with suppress(FileNotFoundError):
-                runner, outcomes = read_collected(path.read_bytes())
+                runner, outcomes = read_collected(self.cipher.read(path))
                 yield Collected(starts[path], OrgId(runner), outcomes, _files_of(path))
 
     def forget_range_files(self, task: Digest) -> None:
@@ -317,12 +315,13 @@ class TaskStore:
 
     def keep_fault(self, task: Digest, runner: OrgId, details: str) -> None:
         """Record why a runner's result was rejected."""
-        self._write(self.results(task) / "faults" / runner, details.encode())
+        self.cipher.write(self.results(task) / "faults" / runner, details.encode())
 
     def faults(self, task: Digest) -> dict[str, str]:
         """The rejected runners, with the details that are not on the ledger."""
         # Names that begin with a dot are unfinished writes.
-        return {path.name: path.read_text("utf-8") for path in sorted(self.results(task).glob("faults/[!.]*"))}
+        paths = sorted(self.results(task).glob("faults/[!.]*"))
+        return {path.name: self.cipher.read(path).decode() for path in paths}
 
     def with_faults(self, task: Digest, reasons: Mapping[str, str]) -> dict[str, str]:
         """The ledger's reasons for leaving members out of a task, with the rejections that are stored here."""
@@ -343,8 +342,8 @@ class TaskStore:
         """
         now_s = time.time()
         self.inputs.delete_unneeded(inputs, now_s - SWEEP_AGE_S)
-        unneeded = set(self._folder.glob("runs/*")) - {self._run(range_id) for range_id in runs}
-        for paths, age_s in ((unneeded, SWEEP_AGE_S), (set(self._folder.glob("logs/*")), KEPT_S)):
+        unneeded = set(self.folder.glob("runs/*")) - {self._run(range_id) for range_id in runs}
+        for paths, age_s in ((unneeded, SWEEP_AGE_S), (set(self.folder.glob("logs/*")), KEPT_S)):
             for path in paths:
                 # The cleanup of an ended task may delete it concurrently.
                 with suppress(FileNotFoundError):
@@ -353,11 +352,11 @@ class TaskStore:
 
     def clear_stages(self) -> None:
         """Delete the staging folders that a killed daemon left behind."""
-        shutil.rmtree(self._folder / "staging", ignore_errors=True)
+        shutil.rmtree(self.folder / "staging", ignore_errors=True)
 
     def results(self, task: Digest) -> Path:
         """The results folder of one of this member's tasks."""
-        return self._folder / "results" / task.hex()
+        return self.folder / "results" / task.hex()
 
     def keep_end(self, task: Digest, content: dict[str, Any]) -> None:
         """Write a task's result.json."""
@@ -397,7 +396,7 @@ class TaskStore:
     def retryable(self) -> dict[Digest, Digest]:
         """The inputs document of each task whose inputs are kept for a retry."""
         documents = {}
-        for path in self._folder.glob(f"results/*/{RETRYABLE}"):
+        for path in self.folder.glob(f"results/*/{RETRYABLE}"):
             with suppress(FileNotFoundError, ValueError):
                 if path.stat().st_mtime > time.time() - KEPT_S:
                     documents[Digest(bytes.fromhex(path.parent.name))] = Digest(bytes.fromhex(path.read_text()))
@@ -409,31 +408,30 @@ class TaskStore:
 
     def unfinished(self) -> set[Digest]:
         """This member's tasks that have no result.json yet."""
-        return _tasks_of([path for path in self._folder.glob("results/*") if not (path / RESULT).exists()])
+        return _tasks_of([path for path in self.folder.glob("results/*") if not (path / RESULT).exists()])
 
     def own_tasks(self) -> set[Digest]:
         """The tasks that have a results folder."""
-        return _tasks_of(list(self._folder.glob("results/*")))
+        return _tasks_of(list(self.folder.glob("results/*")))
 
     def folders_of(self, task: Digest) -> dict[Path, str]:
         """The folders that belong to one task alone, with what they hold."""
-        places = {"received": "unencrypted inputs", "runs": "items run here", "logs": "logs", "results": "results"}
-        return {path: places[name] for name in places for path in sorted(self._folder.glob(f"{name}/{task.hex()}*"))}
+        places = {"received": "inputs", "runs": "items run here", "logs": "logs", "results": "results"}
+        return {path: places[name] for name in places for path in sorted(self.folder.glob(f"{name}/{task.hex()}*"))}
 
     def mark_purged(self, task: Digest) -> None:
         """Call it before deleting a task's files, so that what an interruption leaves cannot pass for its result."""
-        self._write(self._folder / "purged" / task.hex(), b"")
+        self._write(self.folder / "purged" / task.hex(), b"")
 
     def is_purged(self, task: Digest) -> bool:
         """Whether `mark_purged` was called for the task."""
-        return (self._folder / "purged" / task.hex()).exists()
-
-    def _held(self, range_id: RangeId) -> list[Outcome]:
-        return Results.model_validate_json(self.held_result(range_id).read_bytes()).items
+        return (self.folder / "purged" / task.hex()).exists()
 
     def _end_review(self, range_id: RangeId, outcomes: list[Outcome]) -> None:
+        # The daemon of 0.7.0 may still be running. The next one encrypts all plain files when it starts.
+        cipher = self.cipher if is_encrypted(self.held_result(range_id)) else Cipher(tuple)
         # Earlier releases held results with their running times.
-        self._write(self.run_result(range_id), write_results([without_time(item) for item in outcomes]))
+        cipher.write(self.run_result(range_id), write_results([without_time(item) for item in outcomes]))
         self.held_result(range_id).unlink(missing_ok=True)
 
     def _place_for(self, range_id: RangeId, runner: OrgId) -> Path | None:
@@ -443,7 +441,7 @@ class TaskStore:
         if range_id.start != REMAINS:
             if not first.exists():
                 return first
-            stored_runner, outcomes = read_collected(first.read_bytes())
+            stored_runner, outcomes = read_collected(self.cipher.read(first))
             if stored_runner in self.faults(range_id.task):
                 return first
             # The ledger may accept either result, and retries only the items that failed in that one.
@@ -452,22 +450,11 @@ class TaskStore:
         return None if further.exists() else further
 
     def _run(self, range_id: RangeId) -> Path:
-        return self._folder / "runs" / f"{range_id.task.hex()}-{range_id.start:07}"
+        return self.folder / "runs" / f"{range_id.task.hex()}-{range_id.start:07}"
 
     def _write(self, path: Path, content: bytes) -> None:
         make_private_folder(path.parent)
         write_atomically(path, content, mode=PRIVATE_MODE)
-
-
-def link_files(source: Path, names: Iterable[str], target: Path) -> None:
-    """Make these files of one folder appear in another, without copying them if the file system has hard links."""
-    for name in names:
-        make_private_folder(target)
-        (target / name).unlink(missing_ok=True)
-        try:
-            os.link(source / name, target / name)
-        except OSError:
-            shutil.copyfile(source / name, target / name)
 
 
 def _files_of(collected: Path) -> Path:

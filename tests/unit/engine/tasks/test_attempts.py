@@ -87,7 +87,8 @@ async def test_the_reason_on_the_ledger_quotes_nothing_of_the_tasks_files(member
     reason = await members.until(lambda: tasks.runner(members.bench.view, id_, "bob").declined)
 
     assert reason == f"It cannot load the program. The program failed in the file, line 2: {text.split(':')[0]}."
-    assert any("Smith" in line for line in members.logs["bob"])
+    assert not any("Smith" in line for line in members.logs["bob"])
+    assert "Smith" in members.task_store("bob").logs(id_)[0].failure
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,12 @@ from types import SimpleNamespace
 import pytest
 
 from node.api import Member
+from node.app.folder.settings import Folder
+from node.app.tasks.file_keys import providing_keys
 from node.base.work import ItemResult
 from node.ledger.contracts import tasks
 from node.ledger.contracts.tasks import RangeId, Report, Take
-from tests.tools.task_members import Echo
+from tests.tools.task_members import DATA_KEY, Echo
 
 SECRET = "Ann Smith"
 
@@ -44,7 +46,8 @@ async def shown_at_owner(members, id_):
     (root / "node.toml").write_text('org = "ada"\nlisten = "127.0.0.1:7400"\n')
     (root / "tasks").symlink_to(members.folder / "ada")
     member = Member(root, connect=lambda _folder: SimpleNamespace(query=query))
-    return (await member.tasks.get(id_.hex()))["left_out"]
+    with providing_keys(Folder(root), lambda: [DATA_KEY]):
+        return (await member.tasks.get(id_.hex()))["left_out"]
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ import asyncio
 import errno
 import gc
 import json
+import traceback
 from collections import deque
 
 import pytest
@@ -39,6 +40,10 @@ def tracebacks(members, org):
     return [(task, error) for at, task, error in members.error_log.entries if at == org]
 
 
+def stored_result(store, range_id):
+    return store.cipher.read(store.run_result(range_id)).decode()
+
+
 def has_marker(members, org):
     try:
         return any(MARKER in path.read_bytes() for path in (members.folder / org).rglob("*") if path.is_file())
@@ -60,7 +65,7 @@ async def test_a_lender_fails_a_range_outside_the_task_also_after_a_restart(memb
 
     members.start("bob")
     await members.until(lambda: tasks.item_range(members.bench.view, place).runs[0].result)
-    assert f"The task has no items {start}" in members.task_store("bob").run_result(place).read_text()
+    assert f"The task has no items {start}" in stored_result(members.task_store("bob"), place)
     await members.stop("bob")
     start_owner_and_lender(members)
 
@@ -86,7 +91,10 @@ async def test_a_bug_in_one_range_fails_it_with_a_logged_traceback_and_other_tas
 
     assert (await members.result(fine))["error"] is None
     assert failure["why"] == "An unexpected error occurred at bob. Its daemon's log has the traceback."
-    assert tracebacks(members, "bob") == [(broken.hex(), error)]
+    ((task, logged),) = tracebacks(members, "bob")
+    text = "".join(traceback.format_exception(logged))
+    assert (task, "in value_of" in text, type(error).__name__ in text) == (broken.hex(), True, True)
+    assert "secret" not in text
 
 
 async def test_a_bug_while_verifying_stops_that_task_and_blames_nobody(members):
@@ -99,7 +107,7 @@ async def test_a_bug_while_verifying_stops_that_task_and_blames_nobody(members):
     end = await members.result(broken)
 
     assert (end["state"], end["left_out"]) == ("stopped", {})
-    assert isinstance(tracebacks(members, "ada")[0][1], ZeroDivisionError)
+    assert str(tracebacks(members, "ada")[0][1]) == "ZeroDivisionError"
     assert (await members.result(fine))["value"] == "[1]"
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from node.api.compute.held_results import to_review
 from node.base.types import Digest, OrgId
 from node.base.work import Resources
 from node.edge.compute.local import LocalEngine
@@ -67,7 +68,8 @@ async def test_an_error_that_quotes_a_row_stays_with_the_data(hospital):
 
     assert "failed in run, line 3" in result
     assert "Ann" not in result
-    assert "Ann Smith" in hospital.log[0]
+    assert "Ann" not in hospital.log[0]
+    assert "Ann Smith" in hospital.task_store.logs(RANGE.task)[0].failure
 
 
 async def test_files_beyond_the_limit_cannot_be_fetched(hospital):
@@ -78,7 +80,7 @@ async def test_files_beyond_the_limit_cannot_be_fetched(hospital):
 async def test_the_operator_sees_files_and_withholds_them_with_the_result(hospital):
     task_store, file = hospital.task_store, hospital.task_store.run_file(RANGE, 0, "rows.csv")
     task_store.keep_run(RANGE, (await hospital.run(COPY)).encode(), is_held=True)
-    (shown,) = task_store.to_review(RANGE)
+    (shown,) = to_review(task_store, RANGE)
     assert list(map(Path, shown["files"])) == [file]
     assert file.exists()
 

@@ -1,0 +1,48 @@
+"""Gives the member's own commands and its dashboard the keys of task files, without a passphrase if the daemon runs."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+
+from node.app.folder.settings import Folder
+from node.base.crypto.task_files import task_key
+from node.edge.rpc import OperatorError, topics
+from node.edge.rpc.client import query_blocking
+from node.edge.storage import load_data_keys
+from node.engine.tasks.cipher import TaskKeys
+from node.engine.tasks.own_inputs import DataKeys
+from node.ledger.state import Readable
+
+_daemons: dict[Path, DataKeys] = {}
+"""Those in this process. A blocking call from their own event loop would never get an answer."""
+
+
+@contextmanager
+def providing_keys(folder: Folder, data_keys: DataKeys) -> Iterator[None]:
+    """Let this process read the folder's task files while its daemon runs."""
+    root = folder.root.resolve()
+    _daemons[root] = data_keys
+    try:
+        yield
+    finally:
+        _daemons.pop(root, None)
+
+
+def read_task_keys(folder: Folder, _state: Readable) -> list[str]:
+    """The daemon's answer to a command. Only the folder's owner can use its socket."""
+    return [task_key(key).hex() for key in _daemons[folder.root.resolve()]()]
+
+
+def task_keys(root: Path, passphrase: Callable[[], str]) -> TaskKeys:
+    """The keys are loaded at their first use, which blocks, and may raise `FileError` for the passphrase."""
+
+    @cache
+    def load() -> Sequence[bytes]:
+        if (data_keys := _daemons.get(root.resolve())) is not None:
+            return [task_key(key) for key in data_keys()]
+        with suppress(OperatorError):
+            return [bytes.fromhex(key) for key in query_blocking(root, topics.TASK_KEYS)]
+        return [task_key(key.secret) for key in load_data_keys(root, passphrase())]
+
+    return load
