@@ -36,6 +36,34 @@ tests:
       - {eval_time: 5h, alertname: LeptonApprovalWaiting}
       - {eval_time: 5h, alertname: LeptonClusterDown}
 
+  - name: of three pods, north vanishes and east is replaced at another address
+    interval: 1m
+    input_series:
+      - {series: 'up{job="lepton", namespace="north", pod="lepton-0", instance="a"}', values: 1x10 stale}
+      - {series: 'up{job="lepton", namespace="east", pod="lepton-0", instance="b"}', values: 1x10 stale}
+      - {series: 'up{job="lepton", namespace="east", pod="lepton-0", instance="c"}', values: _x13 1x30}
+      - {series: 'up{job="lepton", namespace="west", pod="lepton-0", instance="d"}', values: 1x40}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: LeptonDown}
+      - eval_time: 30m
+        alertname: LeptonDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lepton, namespace: north, pod: lepton-0}
+            exp_annotations:
+              summary: "The pod north/lepton-0 has vanished. Run kubectl describe statefulset."
+
+  - name: the only target vanishes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="lepton", instance="north"}', values: 1x10 stale}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: LeptonDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lepton}
+            exp_annotations:
+              summary: "Prometheus has no target in the job 'lepton'. Check that the daemon runs, and that it is scraped under this name."
+
   - name: a member that triggers every alert
     interval: 1m
     input_series:

@@ -3,11 +3,22 @@ groups:
   - name: lepton
     rules:
       - alert: LeptonDown
-        expr: up{job="lepton"} == 0
+        # A target that vanishes from service discovery has no `up` at all. A StatefulSet's pod keeps its name when it
+        # is replaced, so the second clause finds one missing member among several. The third needs no history.
+        expr: >-
+          up{job="lepton"} == 0
+          or (
+            (max by (job, namespace, pod) (max_over_time(up{job="lepton", pod!=""}[1d])) unless on (job, namespace, pod) up)
+            or on (job) absent(up{job="lepton"})
+          )
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The daemon at {{ $labels.instance }} is not responding. Run lepton doctor, and then restart it."
+          summary: >-
+            {{ if $labels.instance }}The daemon at {{ $labels.instance }} is not responding. Run lepton doctor, and then restart it.
+            {{- else if $labels.pod }}The pod {{ $labels.namespace }}/{{ $labels.pod }} has vanished. Run kubectl describe statefulset.
+            {{- else }}Prometheus has no target in the job 'lepton'. Check that the daemon runs, and that it is scraped under this name.
+            {{- end }}
 
       - alert: LeptonWithoutQuorum
         expr: lepton_quorum > 1 + sum without (peer) (lepton_peer_linked)

@@ -26,6 +26,7 @@ spec:
         - {name: member, mountPath: /member}
         - {name: passphrase, mountPath: /run/credentials/lepton, readOnly: true}
         - {name: tmp, mountPath: /tmp}
+        - {name: shm, mountPath: /dev/shm}
       securityContext: &restricted
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -37,10 +38,11 @@ spec:
       env: *env
       resources:
         requests: {cpu: 500m, memory: 1Gi}
-        limits: {memory: 4Gi}
+        limits: {memory: 8Gi}
       volumeMounts: *mounts
       securityContext: *restricted
   volumes:
     - {name: member, persistentVolumeClaim: {claimName: member-lepton-0}}
     - {name: passphrase, secret: {secretName: lepton-passphrase, optional: false}}
-    - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 512Mi}}
+    - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 4Gi}}
+    - {name: shm, emptyDir: {medium: Memory, sizeLimit: 3Gi}}

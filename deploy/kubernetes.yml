@@ -24,6 +24,8 @@ spec:
       labels: {app: lepton}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9464"}
     spec:
+      # The daemon needs this time to cancel batch jobs and shut down cloud machines.
+      terminationGracePeriodSeconds: 180
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -56,6 +58,7 @@ spec:
             - {name: member, mountPath: /member}
             - {name: passphrase, mountPath: /run/credentials/lepton, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            - {name: shm, mountPath: /dev/shm}
           securityContext: &restricted
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -89,14 +92,17 @@ spec:
           resources:
             requests: {cpu: 500m, memory: 1Gi}
             # By default, a worker may use three quarters of this.
-            limits: {memory: 4Gi}
+            limits: {memory: 8Gi}
           volumeMounts: *mounts
           securityContext: *restricted
       volumes:
         - name: passphrase
           # Podman 4.3 crashes without `optional`.
           secret: {secretName: lepton-passphrase, optional: false}
-        - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 512Mi}}
+        # Both hold unencrypted data, so they are in memory. Their files count against the memory limit.
+        - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 4Gi}}
+        # The default of 64 MiB is too small for a decrypted folder of images, which can have 2 GiB.
+        - {name: shm, emptyDir: {medium: Memory, sizeLimit: 3Gi}}
   volumeClaimTemplates:
     - metadata: {name: member}
       spec:

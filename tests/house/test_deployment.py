@@ -11,6 +11,7 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
+from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.folder.settings import read_settings
 from node.cli.main import lepton
 
@@ -82,6 +83,19 @@ def test_the_image_and_the_manifest_expose_the_ports_that_the_member_opens(tmp_p
     assert stateful_set["spec"]["template"]["metadata"]["annotations"]["prometheus.io/port"] == metrics
     assert [port["containerPort"] for port in pod["containers"][0]["ports"]] == [*ports, int(metrics)]
     assert f"EXPOSE {' '.join(map(str, ports))}" in (DEPLOY / "Containerfile").read_text().splitlines()
+
+
+def test_the_pod_has_the_units_time_to_stop_and_room_for_the_largest_decrypted_data():
+    pod = manifest("kubernetes.yml")["spec"]["template"]["spec"]
+    unit = configparser.ConfigParser(strict=False)
+    unit.read(DEPLOY / "lepton.service")
+    volumes = {volume["name"]: volume.get("emptyDir") for volume in pod["volumes"]}
+    mounts = {mount["mountPath"]: volumes.get(mount["name"]) for mount in pod["containers"][0]["volumeMounts"]}
+
+    assert pod["terminationGracePeriodSeconds"] == unit["Service"].getint("TimeoutStopSec")
+    for folder in ("/tmp", "/dev/shm"):
+        assert mounts[folder]["medium"] == "Memory"
+        assert int(mounts[folder]["sizeLimit"].removesuffix("Gi")) << 30 > OPEN_BYTES_MAX
 
 
 def test_the_passphrase_secret_is_found_and_does_not_cover_service_account_tokens():
