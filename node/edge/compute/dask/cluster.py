@@ -4,50 +4,36 @@ Running machines are recorded on disk, so that the next start can clean up after
 """
 
 import asyncio
-import json
 import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
 import dask
-from distributed import LocalCluster, Security
-from distributed.core import Status, rpc
+from distributed import LocalCluster
+from distributed.core import Status
 from pydantic import BaseModel
 
 from node.base.atomic_files import atomic_write
 from node.base.work import WorkError
-from node.edge.compute.dask import batch
+from node.edge.compute.dask import batch, clouds
+from node.edge.compute.dask.engine import ORPHANS, RECORDS
 from node.edge.compute.dask.localcluster import secured
+from node.edge.compute.dask.orphans import END_S, ClusterRecord, Orphans, cluster_class
 from node.edge.compute.settings import Compute
 
 WATCH_S: Final = 0.5
 SAVE_S: Final = 60.0
-END_S: Final = 120.0
-CALL_S: Final = 10.0
 WORKER_POLL_S: Final = 0.2
 QUEUE_CHECKS_S: Final = (2.0, 60.0)
 """The first and the longest interval between two questions to a batch system, whose controller many users share."""
 HOUR_S: Final = 3600.0
-_SECRET: Final = ("set_env", "command", "env_vars")
-"""Launch attributes that may hold secrets and are not needed to shut a machine down."""
-
-
-class ClusterRecord(BaseModel):
-    """A cluster that was started and has not been shut down."""
-
-    cluster: str
-    arguments: dict[str, Any]
-    name: str = ""
-    address: str = ""
-    """The scheduler's address."""
-    tls: dict[str, str] = {}
-    machines: list[dict[str, Any]] = []
-    """The attributes of each machine's object; the first is the scheduler's."""
-    batch_jobs: batch.Submitted | None = None
+_NO_TLS: Final = (
+    "it would run without TLS, so anyone who reaches its scheduler could read your rows and run code. Configure TLS, "
+    "or set `allow_plaintext = true` if only your own machines can reach it"
+)
 
 
 class Records(BaseModel):
@@ -61,10 +47,11 @@ class Records(BaseModel):
 class ManagedCluster:
     """A cluster that runs only while there is work."""
 
-    def __init__(self, settings: Compute, file: Path) -> None:
-        """`file` stores the `Records`."""
+    def __init__(self, settings: Compute, folder: Path) -> None:
+        """`folder` is the member's folder."""
         self._settings = settings
-        self._file = file
+        self._file = file = folder / RECORDS
+        self._orphans = Orphans(folder / ORPHANS)
         self._records = Records.model_validate_json(file.read_bytes()) if file.exists() else Records()
         self._cluster: Any = None
         self._watching = threading.Event()
@@ -110,7 +97,7 @@ class ManagedCluster:
         self._log_folder = None
         self._records.left = ClusterRecord(cluster=name, arguments=self._settings.arguments)
         try:
-            kind, arguments = _class(name), self._settings.arguments
+            kind, arguments = cluster_class(name), self._settings.arguments
             if isinstance(kind, type) and issubclass(kind, LocalCluster):
                 arguments, config = secured(arguments)
                 dask.config.set(config)
@@ -120,6 +107,8 @@ class ManagedCluster:
                 dask.config.set({**config, "distributed.scheduler.idle-timeout": None})
                 self._log_folder = arguments["log_directory"]
             self._cluster = kind(**arguments, asynchronous=True)
+            if clouds.lacks_tls(self._cluster) and not self._settings.allow_plaintext:
+                raise WorkError(_NO_TLS)
             self._watching.clear()
             threading.Thread(target=self._watch, daemon=True).start()
             async with asyncio.timeout(self._settings.start_s):
@@ -172,33 +161,41 @@ class ManagedCluster:
     async def end(self) -> None:
         """Shut down the cluster, even one started by an earlier process. Raises `WorkError` if machines may remain."""
         self._watching.set()
+        # A start can fail before the thread has recorded a machine.
+        self._update_record()
         cluster, self._cluster = self._cluster, None
         if cluster is not None:
-            if cluster.status == Status.starting:
-                # Dask closes only clusters that have started or failed.
+            if cluster.status in (Status.starting, Status.closing):
+                # Dask closes only clusters that have started or failed. It stays `closing` if its own cleanup failed.
                 cluster.status = Status.failed
             with suppress(Exception):
                 async with asyncio.timeout(END_S):
                     await cluster.close()
                 self._records.left = None
+            # If closing failed, the record takes over, so Dask need not try again at exit.
+            cluster.status = Status.closed
             if self._log_folder is not None:
                 # The scheduler ran in this process. Dask asserts a final status that batch jobs never report.
                 self._records.left = None
         if self._records.left is not None:
-            await _end_orphan(self._records.left, self._file)
+            await self._orphans.adopt(self._records.left, has_crashed=cluster is None)
             self._records.left = None
         self._save()
+        await self._orphans.stop()
 
     def _watch(self) -> None:
         """Record machines and costs. Runs in a thread, because some classes block the event loop during startup."""
         saved_s = checked_s = time.monotonic()
         while not self._watching.wait(WATCH_S):
             now_s, before = time.monotonic(), self._records.left
-            machines = max(1, len(self._machines()))
+            try:
+                machines = max(1, len(clouds.machines_of(self._cluster)))
+                self._update_record()
+            except RuntimeError:
+                continue  # The event loop has added a machine meanwhile.
             cost = self._settings.price * machines * (now_s - checked_s) / HOUR_S
             self._records.spent[_month()] = self._records.spent.get(_month(), 0.0) + cost
             checked_s = now_s
-            self._update_record()
             if self._records.left != before or now_s > saved_s + SAVE_S:
                 saved_s = now_s
                 self._save()
@@ -216,98 +213,21 @@ class ManagedCluster:
                 "name": cluster.name,
                 "address": getattr(cluster.scheduler_comm, "address", None) or "",
                 "tls": {name: value for name, value in tls_files.items() if value},
-                "machines": [_attributes(machine) for machine in self._machines()],
+                "machines": [clouds.attributes_of(machine) for machine in clouds.machines_of(cluster)],
                 "batch_jobs": batch.submitted_by(cluster) if self._log_folder is not None else None,
             }
         )
-
-    def _machines(self) -> list[Any]:
-        """The objects that represent a cloud provider's machines."""
-        cluster = self._cluster
-        candidates = [getattr(cluster, "scheduler", None), *getattr(cluster, "_created", ())]
-        return [machine for machine in candidates if hasattr(machine, "destroy_vm")]
 
     def _save(self) -> None:
         with atomic_write(self._file) as file:
             file.write(self._records.model_dump_json().encode())
 
 
-async def _end_orphan(record: ClusterRecord, file: Path) -> None:
-    """Shut down an orphaned cluster. Raises `WorkError` if a machine may still be running."""
-    if record.batch_jobs is not None:
-        # The scheduler has ended with the earlier process.
-        await _cancel_orphans(record.batch_jobs, file)
-        return
-    if record.address:
-        # Its workers end with the scheduler.
-        with suppress(Exception):
-            async with asyncio.timeout(CALL_S):
-                security = Security(require_encryption=bool(record.tls), **record.tls)
-                await rpc(record.address, connection_args=security.get_connection_args("client")).terminate()
-    kind = _class(record.cluster)
-    if hasattr(kind, "from_name"):
-        # Kubernetes clusters can be looked up by name.
-        with suppress(Exception):
-            await (await kind.from_name(record.name, asynchronous=True, shutdown_on_close=True)).close()
-    failures = {}
-    for attributes in record.machines:
-        try:
-            cluster = kind(**record.arguments, asynchronous=True)
-            machine = cluster.scheduler_class(**cluster.scheduler_options)
-            vars(machine).update(attributes)
-            await machine.destroy_vm()
-        except Exception as error:
-            # Each provider has its own errors, even for a machine that no longer exists.
-            is_gone = "notfound" in str(error).lower().replace(" ", "")
-            never_started = isinstance(error, AttributeError | TypeError) and "address" not in attributes
-            if not is_gone and not never_started:
-                failures[str(attributes.get("name"))] = str(error)
-    if failures:
-        raise WorkError(
-            f"Machines of an earlier cluster may still run and cost money: {failures}. Terminate them at the "
-            f"provider, then delete {file}."
-        )
-
-
-async def _cancel_orphans(jobs: batch.Submitted, file: Path) -> None:
-    try:
-        await batch.cancel(jobs)
-    except OSError as error:
-        raise WorkError(
-            f"Cannot cancel batch job {', '.join(jobs.cancel_commands)} of an earlier daemon: {error}. "
-            f"If this persists, cancel it yourself, then delete {file}."
-        ) from error
-
-
 def _cause(error: BaseException) -> str:
     """The original error, in case the provider's cleanup then failed too."""
-    while isinstance(error, AttributeError | TypeError) and error.__context__ is not None:
+    while error.__context__ is not None and (isinstance(error, AttributeError | TypeError) or clouds.is_gone(error)):
         error = error.__context__
     return str(error)
-
-
-def _class(name: str) -> Any:
-    module, _, last = name.rpartition(".")
-    try:
-        return getattr(import_module(module), last)
-    except (ImportError, AttributeError, ValueError) as error:
-        raise WorkError(f"Cannot import the cluster class {name}: {error}") from error
-
-
-def _attributes(machine: Any) -> dict[str, Any]:
-    """The serializable, non-secret attributes of a machine's object."""
-    attributes = {}
-    for name, value in vars(machine).items():
-        with suppress(TypeError, ValueError):
-            if name not in _SECRET and not name.startswith("_") and value is not None:
-                attributes[name] = json.loads(json.dumps(value, default=_date))
-    return attributes
-
-
-def _date(value: Any) -> str:
-    if hasattr(value, "isoformat"):
-        return str(value)
-    raise TypeError
 
 
 def _month() -> str:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -27,7 +28,10 @@ STARTS_MAX: Final = 5
 """The maximum number of attempts at a range when the client process keeps exiting."""
 END_S: Final = 150.0
 """How long a cluster may take to shut down."""
+RECOVERY_INTERVAL_S: Final = 60.0
+"""How often to try again to stop the machines of an earlier cluster."""
 RECORDS: Final = "compute.json"
+ORPHANS: Final = "compute-orphans.json"
 _WORK: Final = TypeAdapter(WorkRange)
 _CAPACITY: Final = TypeAdapter(ClusterCapacity)
 _LOADS: Final = TypeAdapter(list[dict[str, Load]])
@@ -61,6 +65,8 @@ class DaskEngine:
         """The responses to each open request. A string is the reason why the process exited."""
         self._idle: asyncio.TimerHandle | None = None
         self._has_recovered = False
+        self._recovery_error: str | None = None
+        self._recover_at_s = 0.0
 
     @property
     def pid(self) -> int | None:
@@ -68,15 +74,30 @@ class DaskEngine:
         return None if self._process is None else self._process.pid
 
     async def capacity(self) -> Resources:
-        """The cluster's resources. The first call also shuts down a cluster that an earlier daemon left running."""
+        """The cluster's resources. Raises `WorkError`, also while machines of an earlier cluster may still run."""
         if self._settings.cluster is None:
             bodies: list[bytes] = []
             await self._request({"do": "capacity"}, [], bodies.append)
             return _CAPACITY.validate_json(bodies[0])
-        if not self._has_recovered and (self._folder / RECORDS).exists():
-            await self._request({"do": "recover"}, [], lambda _body: None)
-        self._has_recovered = True
+        await self._recover()
         return self._settings.within(Resources(1 << 20, 1 << 60, self._settings.gpu or 0))
+
+    async def _recover(self) -> None:
+        """Shut down a cluster that an earlier daemon left running, or whose shutdown failed. Raises `WorkError`."""
+        may_have_crashed = not self._has_recovered and (self._folder / RECORDS).exists()
+        if not may_have_crashed and not (self._folder / ORPHANS).exists():
+            self._recovery_error = None
+        elif self._recovery_error is None or time.monotonic() >= self._recover_at_s:
+            try:
+                await self._request({"do": "recover"}, [], lambda _body: None)
+                self._recovery_error = None
+            except WorkError as error:
+                self._recovery_error = str(error)
+                self._recover_at_s = time.monotonic() + RECOVERY_INTERVAL_S
+        # After an error, the client process may have failed before it took over the record.
+        self._has_recovered |= self._recovery_error is None or (self._folder / ORPHANS).exists()
+        if self._recovery_error is not None:
+            raise WorkError(self._recovery_error)
 
     async def worker_loads(self) -> list[dict[str, Load]]:
         """Each worker's load by pool. Raises `WorkError`."""

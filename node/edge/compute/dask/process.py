@@ -62,7 +62,7 @@ class Process:
         self._settings = settings
         self._folder = folder
         self._respond = respond
-        self._own = None if settings.cluster is None else ManagedCluster(settings, folder / "compute.json")
+        self._own = None if settings.cluster is None else ManagedCluster(settings, folder)
         self._name = secrets.token_hex(8)
         self._client: Client | None = None
         self._connecting = asyncio.Lock()
@@ -101,7 +101,7 @@ class Process:
             case "pipe":
                 work = self._pipes.serve(header, parts, lambda body: self._respond({"id": id_}, [body]))
             case "recover":
-                work = self._disconnect()
+                work = self._recover()
             case _:
                 if id_ in self._requests:
                     self._requests[id_].cancel()
@@ -124,6 +124,12 @@ class Process:
         capacity = await probe(self._settings, self._folder)
         self._slots.resize(capacity)
         self._respond({"id": id_}, [CAPACITY.dump_json(capacity)])
+
+    async def _recover(self) -> None:
+        """Stop what an earlier cluster has left, unless another request has done so in order to start a new one."""
+        if self._client is None and not self._connecting.locked():
+            async with self._connecting:
+                await self._disconnect()
 
     async def _report_load(self, id_: int) -> None:
         """Respond with each worker's load by pool. Never connects, because that could start a cluster."""
