@@ -99,8 +99,14 @@ async def proof(request: Request) -> Response:
 
 
 async def audit(request: Request) -> Response:
-    """An audit with its proofs: `/history/audit/file`. A multi-file audit is sent as a ZIP archive."""
+    """An audit with its proofs: `/history/audit/file`."""
     subject = {name: request.query_params.get(name, "") for name in ("data", "org", "agreement")}
+    return await audit_file(request, **subject)
+
+
+async def audit_file(request: Request, data: str = "", org: str = "", agreement: str = "") -> Response:
+    """An audit or an agreement's statement. A multi-file audit is sent as a ZIP archive."""
+    subject = {"data": data, "org": org, "agreement": agreement}
     directory = tempfile.TemporaryDirectory(prefix="lepton-audit-")
     try:
         await run_audit(request, subject, f"--out={directory.name}/audit.json")

@@ -81,7 +81,7 @@ async def test_every_client_shows_other_members_columns_as_text():
             assert await analyst.data.catalog("sex") == await local.data.catalog("sex") == as_json
             assert [entry["columns"][0]["levels"] for entry in as_json["data_sets"]] == [[], ["F", EVIL]]
             with pytest.raises(NeedsServer):
-                await analyst.data.erase("rows")
+                await analyst.data.verify("rows")
 
 
 async def test_a_proposal_names_the_owner_that_lacks_a_column(laptop):

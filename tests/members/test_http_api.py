@@ -54,7 +54,7 @@ READING = {
     *("member.status", "member.whoami", "calls.wait", "studies.list", "studies.get", "studies.file"),
     *("stats.list", "stats.get", "jobs.list", "jobs.get", "models.list", "model_cards.create", "data.catalog"),
     *("linkages.list", "agreements.list", "agreements.get", "requests.list", "requests.get"),
-    *("contracts.list", "contracts.get", "tasks.list", "tasks.get", "resources.get"),
+    *("contracts.list", "contracts.get", "tasks.list", "tasks.get", "resources.get", "ledger.statement"),
 }
 ANALYSIS = {
     *(*QUERIES, "stats.validate", "stats.result", "stats.download", "stats.cancel", "studies.propose", "studies.amend"),

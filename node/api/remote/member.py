@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from node.api.remote.compute import RemoteResources, RemoteTasks
     from node.api.remote.data import RemoteData
     from node.api.remote.linkages import RemoteLinkages
-    from node.api.remote.oversight import RemoteApprovals, RemoteAudit, RemotePermits
+    from node.api.remote.oversight import RemoteApprovals, RemoteAudit, RemoteLedger, RemotePermits
     from node.api.remote.sharing import RemoteAgreements, RemoteContracts, RemoteRequests, RemoteSharing
     from node.api.remote.statistics import RemoteStats, RemoteStudies
     from node.api.remote.training import RemoteJobs, RemoteModelCards, RemoteModels, RemotePrivacy, RemotePrograms
@@ -207,6 +207,13 @@ class RemoteMember(Member):
         from node.api.remote.oversight import RemoteAudit
 
         return RemoteAudit(self._session)
+
+    @cached_property
+    def ledger(self) -> "RemoteLedger":
+        """The statements of agreements."""
+        from node.api.remote.oversight import RemoteLedger
+
+        return RemoteLedger(self._session)
 
 
 def _no_daemon(_folder: Path) -> NoReturn:

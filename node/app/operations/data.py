@@ -1,11 +1,18 @@
 """The operations on data sets: storing and linking them."""
 
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
-from node.app.operations.arguments import APPROVAL_DATA, FormFile, Id, Number, Text, Texts
+from pydantic import Field
+
+from node.app.operations.arguments import APPROVAL_DATA, FormFile, Id, Number, Text, Texts, Upload
 from node.app.operations.roles import ADMIN, APPROVER, EVERYONE, Rule
 from node.app.operations.row import Form, Method, Operation, Read
 
+_ID_FILE = Annotated[
+    list[Upload],
+    Field(max_length=1, description="A file that has one id on each line, or a table that has the column."),
+]
+_EXCLUSION_CHOICES = {"read_as": Texts, "also": Texts}
 _LINKAGE = {"linkage": Id}
 _LINKAGE_CHOICES = {"columns": Texts, "name": Text, "ids_max": Number | None, "read_as": Texts, "comment": Text}
 
@@ -39,7 +46,28 @@ ROWS: Final = (
         "data.exclude",
         ADMIN,
         "values",
-        form=Form({"name": Text, "column": Text, "ids": list[Text]}, {"read_as": Texts, "also": Texts}),
+        Method(
+            "Exclude persons who have opted out. Pass their `ids`, or upload a file of them.",
+            dict[str, Any],
+            {"name": Text, "column": Text},
+            {"ids": list[Text | int], "files": _ID_FILE, **_EXCLUSION_CHOICES},
+        ),
+        form=Form({"name": Text, "column": Text, "ids": list[Text]}, _EXCLUSION_CHOICES),
+        commands=("data exclude",),
+    ),
+    Operation(
+        "data.erase",
+        ADMIN,
+        "values",
+        Method("Delete the versions that opt-outs have retired.", dict[str, Any], optional={"name": Text | None}),
+        commands=("data erase",),
+    ),
+    Operation(
+        "data.resume",
+        ADMIN,
+        "records",
+        Method("Confirm that a data set which a restore has paused lacks no exclusion.", None, {"name": Text}),
+        commands=("data resume",),
     ),
     Operation(
         "data.list",

@@ -58,6 +58,12 @@ ROWS: Final = (
     Operation("pages.history", EVERYONE, "ledger"),
     Operation("ledger.prove_transaction", EVERYONE, "ledger"),
     Operation("ledger.audit", EVERYONE, "ledger"),
+    Operation(
+        "ledger.statement",
+        EVERYONE,
+        "ledger",
+        Read("An agreement's statement with its proofs, as a JSON file.", bytes, {"agreement": Id}),
+    ),
     on_client("ledger.verify", "verify", needs_complete=True),
     Operation(
         "audit.trail",

@@ -112,10 +112,6 @@ def audit(
 
 
 def _report_agreement(context: typer.Context, agreement: str, out: Path | None, *, json: bool) -> None:
-    if context.obj.remote:
-        raise CommandError(
-            "a statement needs the server; you can download it from the agreement's page in the dashboard"
-        )
     statement = call_member(context.obj, lambda member: member.ledger.statement(agreement, out))
     if json:
         print_json(statement)

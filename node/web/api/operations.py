@@ -1,7 +1,7 @@
 """The API's methods that are not just the `node.api` method of the same name."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, fields
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -10,7 +10,8 @@ from typing import Any, Final
 from starlette.requests import Request
 from starlette.responses import Response
 
-from node.api import Member, Outcome
+from node.api import InvalidArgument, Member, Outcome
+from node.api.data_results import Excluded
 from node.api.http.methods import QUERY_WAIT_S
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
@@ -19,6 +20,7 @@ from node.app.operations.table import http_methods
 from node.base.threads import run_in_thread
 from node.edge.rpc.inbox_shapes import ids_of
 from node.web import files, history, tasks
+from node.web.api.replies import outcome_document
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.attention import inbox_for
 from node.web.decisions import visible_notes
@@ -57,6 +59,26 @@ async def _data_choices(request: Request, member: Member) -> dict[str, list[str]
 
 async def _remove_data(request: Request, member: Member, **arguments: Any) -> dict[str, Any]:
     return asdict(await member.data.remove(**arguments))
+
+
+async def _exclude(
+    request: Request, member: Member, ids: list[str | int] | None = None, files: Sequence[Path] = (), **arguments: Any
+) -> dict[str, Any]:
+    if (ids is None) == (not files):
+        raise InvalidArgument("pass either ids, or one uploaded file of ids in files")
+    return _exclusion(request, await member.data.exclude(ids=files[0] if ids is None else ids, **arguments))
+
+
+def _exclusion(request: Request, excluded: Excluded) -> dict[str, Any]:
+    return {
+        **{field.name: getattr(excluded, field.name) for field in fields(excluded)},
+        "outcome": None if excluded.outcome is None else outcome_document(request, excluded.outcome),
+        "also": {name: _exclusion(request, other) for name, other in excluded.also.items()},
+    }
+
+
+async def _erase(request: Request, member: Member, name: str | None = None) -> dict[str, Any]:
+    return asdict(await member.data.erase(name))
 
 
 async def _details(method: str, request: Request, member: Member, **arguments: Any) -> dict[str, Any]:
@@ -127,6 +149,9 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "member.purge": lambda _, member, **arguments: member.purge(**arguments, wait=False),
     "data.choices": _data_choices,
     "data.remove": _remove_data,
+    "data.exclude": _exclude,
+    "data.erase": _erase,
+    "ledger.statement": lambda request, _, agreement: files.audit_file(request, agreement=agreement),
     "studies.get": partial(_details, "studies.get"),
     "jobs.get": partial(_details, "jobs.get"),
     "studies.propose": _propose_study,

@@ -49,7 +49,7 @@ def success(request: Request, method: str, result: Any, notices: Sequence[str] =
         return result
     if isinstance(result, Outcome):
         request.state.logged["transaction"] = result.id
-        result = _outcome(request, result)
+        result = outcome_document(request, result)
     reply, user = {"result": result, "notices": list(notices)}, request.state.user
     may = partial(user.may, is_assigned=method == "jobs.get" and result["id"] in user.studies)
     return _json(reply_of(method).dump_python(reply, context=may), 200)
@@ -90,14 +90,15 @@ def failure(request: Request, error: Exception, notices: Sequence[str] = ()) -> 
         case QueryFailed():
             details = {"query": error.query}
         case NotAccepted():
-            details = {"outcome": _outcome(request, error.outcome)}
+            details = {"outcome": outcome_document(request, error.outcome)}
     assert isinstance(error, ExplainedError)
     message = without_paths(request, error.message)
     details |= meaning_of(Message(message))
     return _json({"error": {"type": kind, "message": message, **details}, "notices": notices}, status)
 
 
-def _outcome(request: Request, outcome: Outcome) -> dict[str, Any]:
+def outcome_document(request: Request, outcome: Outcome) -> dict[str, Any]:
+    """A transaction as `shapes.Outcome`."""
     fields = {name: getattr(outcome, name) for name in ("id", "final", "height", "accepted", "code", "reason")}
     return {**fields, "notes": [without_paths(request, note) for note in outcome.notes]}
 

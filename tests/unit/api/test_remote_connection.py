@@ -210,7 +210,7 @@ def test_what_the_api_lacks_needs_the_server():
         assert set(dir(member)) >= {name for name, _ in inspect.getmembers(Member) if not name.startswith("_")}
         for call in (
             lambda: member.keys,
-            lambda: member.ledger,
+            lambda: member.ledger.blocks(),
             lambda: member.halt(5),
             lambda: member.jobs.logs("ab"),
             lambda: member.programs.forbid("ab"),
