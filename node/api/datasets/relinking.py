@@ -38,7 +38,7 @@ _RESUME: Final = Message.of("To resume, run: {lepton data rebuild} --relink")
 
 
 async def pending_linkages(session: Session) -> dict[str, str]:
-    """The ids of the unfinished linkages that this member has proposed, by the data set to which each adds a version."""
+    """The ids of this member's unfinished proposals, by the data set to which each will add a version."""
     org = session.settings.org
     earlier = await run_in_thread(lambda: _last_proposals(session))
     pending = {}

@@ -148,13 +148,10 @@ class FollowedRefresh:
         derivations = Derivations(self.folder, owner, journal.lineage)
         if derivations.is_behind(data, latest):
             name = data.partition("/")[2]
-            raise OperatorRefusal(
-                Message.of(
-                    "{name} is out of date. Your daemon checks again after: {lepton data rebuild} {what}",
-                    name=name,
-                    what="--relink" if derivations.needs_others(data) else name,
-                )
-            )
+            remedy = Message.of("{lepton data rebuild} {name}", name=name)
+            if derivations.needs_others(data):
+                remedy = Message.of("{lepton data rebuild} --relink")
+            raise OperatorRefusal(f"{name} is out of date. Your daemon checks again after: " + remedy)
         approved = journal.lineage.upstream(data, earlier)
         for source in journal.lineage.upstream(data, latest):
             accepted = (self.study.terms.purpose, *(each.purpose for each in approved if each.data == source.data))
