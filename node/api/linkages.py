@@ -109,12 +109,16 @@ class Linkages:
         columns: Sequence[str] = (),
         name: str = "",
         read_as: Sequence[str] = (),
+        repeat_under: str = "",
         comment: str = "",
     ) -> Outcome:
         """Approve a linkage with your data, after confirmation. It runs once both members have approved it.
 
         The arguments are those of `propose`. `id_columns` defaults to the proposer's names, and `ids_max` is required.
         A repeated approval, such as with a larger `ids_max`, keeps the earlier values of the arguments that you omit.
+
+        `repeat_under` names an agreement. While that is in force, your daemon approves further linkages with the same
+        terms, with the latest version of `data_set` and the same columns. `ids_max` is then the total of all of them.
         """
         session = self._session
         details = await self.get(linkage)
@@ -122,7 +126,7 @@ class Linkages:
             raise InvalidArgument(f"only {details['proposer']} and {details['partner']} decide on this linkage")
         if details["state"] in ("done", "refused", "stopped"):
             raise InvalidArgument(f"linkage {details['id'][:8]} has ended ({details['state']}); propose a new one")
-        choices = Choices(data_set, id_columns, ids_max, columns, name, read_as).completed(details)
+        choices = Choices(data_set, id_columns, ids_max, columns, name, read_as, repeat_under).completed(details)
         options, review = await reviewed_options(session, details, details, choices)
         session.confirm(linkage_question(session.settings.org, details, details, options, review))
         with commenting(comment):

@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from typing import Final
 
@@ -41,6 +41,7 @@ class Choices:
     columns: Sequence[str]
     name: str
     read_as: Sequence[str]
+    repeat_under: str = ""
 
     def completed(self, linkage: Linkage) -> "Choices":
         """For an approval: with the values of an earlier one, or else the proposer's names of the id's columns."""
@@ -54,7 +55,7 @@ class Choices:
                     "its list, and allow twice that, so that one interrupted attempt can be repeated"
                 )
             labels = [field["label"] for field in linkage["fields"]]
-            return Choices(self.data_set, id_columns or labels, self.ids_max, self.columns, self.name, self.read_as)
+            return replace(self, id_columns=id_columns or labels)
         return Choices(
             self.data_set or permit["data_set"],
             id_columns or permit["id_columns"],
@@ -62,6 +63,7 @@ class Choices:
             self.columns or permit["columns"],
             self.name or permit["name"],
             self.read_as or permit["read_as"],
+            self.repeat_under or permit.get("repeat_under", ""),
         )
 
 
@@ -109,6 +111,8 @@ async def reviewed_options(
         "columns": _listed(choices.columns),
         "read_as": _listed(choices.read_as),
     }
+    if choices.repeat_under:
+        options["repeat_under"] = (await session.find("agreement", choices.repeat_under)).hex()
     if stores_data_set(terms["purpose"], is_proposer=is_proposer):
         options["name"] = await _new_name(session, terms["purpose"], peer, linkage, choices)
     elif choices.name:

@@ -89,7 +89,7 @@ def limits_text(permit: PermitSummary) -> str:
     """Such as `3 of 200 queries; ε = 1.2 of 8 per row (δ = 1e-05)`."""
     parts = []
     if permit["quota"] is not None:
-        counted = "ids" if permit["kind"] == "linkage" else "queries"
+        counted = "ids" if permit["kind"] in ("linkage", "repeat") else "queries"
         parts.append(f"{permit['used']:,} of {permit['quota']:,} {counted}")
     if permit["epsilon"] is not None:
         spent = f"ε = {permit['spent_epsilon']:.4g} of {permit['epsilon']:.4g}"

@@ -2,6 +2,7 @@
 
 from node.api.reviews.summary import LABELS
 from node.api.session import Question, Review
+from node.app.text.timestamps import until_text
 from node.base.messages import Message
 from node.edge.rpc.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview, LinkageSummary
 
@@ -37,7 +38,7 @@ def linkage_review(
         [*_data(terms, options, read), *_new_data_set(terms["purpose"], options)],
         [Message.note("linkage-leaves", "Your ids, blinded with a one-time key. No other column leaves.")],
         who_learns(terms["purpose"], proposer, terms["partner"]),
-        [Message.note("linkage-until", "It runs once. Either member can stop it, but what was learned stays.")],
+        [_until(peer, options, read)],
         [
             *_risks(terms["purpose"], peer, options["ids_max"], is_proposer=org == proposer),
             *_confirmed(options),
@@ -97,6 +98,21 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
 def id_text(terms: LinkageProposal) -> str:
     """Such as `surname (text), born (date)`."""
     return ", ".join(f"{field['label']} ({field['kind']})" for field in terms["fields"])
+
+
+def _until(peer: str, options: LinkageOptions, read: LinkageReview) -> str:
+    if (until_ms := read.get("repeats_until_ms")) is None:
+        return Message.note("linkage-until", "It runs once. Either member can stop it, but what was learned stays.")
+    return Message.note(
+        "linkage-repeats-until",
+        "Until {until}, while agreement {agreement} is in force, your daemon approves each repeat by {org} without a "
+        "person, with the same columns of your data set's latest version. All runs with these terms, even earlier ones "
+        "under such an approval, share the quota of {ids_max:,} ids. An opt-out or a restore pauses this.",
+        until=until_text(until_ms),
+        agreement=options["repeat_under"][:8],
+        org=peer,
+        ids_max=options["ids_max"],
+    )
 
 
 def _data(terms: LinkageProposal, options: LinkageOptions, read: LinkageReview) -> list[str]:

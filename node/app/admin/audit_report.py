@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from node.app.admin.audit_evidence import LEDGER_ONLY, NOTHING_SENT, Evidence
 from node.app.admin.audit_history import history
+from node.app.consent.entries.linkage_repeats import BY_REPEATING
 from node.app.consent.lifecycle.audit_facts import BY_FOLLOWING, FETCH_REQUESTED, FETCHED, Facts, resumption_id
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import FIRST_LINK, AuditTrail, day_of, link
@@ -58,7 +59,7 @@ _INDEXED: Final = (
     b'"method": "sso"',
     *(
         f'"{event}"'.encode()
-        for event in ("restored", "approved-second", "continuing", BY_FOLLOWING, *_LOCAL_APPROVALS)
+        for event in ("restored", "approved-second", "continuing", BY_FOLLOWING, BY_REPEATING, *_LOCAL_APPROVALS)
     ),
 )
 _REF: Final = re.compile(rb'"ref": "([0-9a-f]+)"')
@@ -262,8 +263,9 @@ class Report:
             self._first_approvers[decision] = str(fields.get("first"))
         elif record.event == "continuing":
             self._continued[str(fields.get("ref"))] = record.subject
-        elif record.event == BY_FOLLOWING:
-            name = f"(following, allowed by {fields.get('allowed_by', UNKNOWN_PERSON)})"
+        elif record.event in (BY_FOLLOWING, BY_REPEATING):
+            how = "following" if record.event == BY_FOLLOWING else "a repeat"
+            name = f"({how}, allowed by {fields.get('allowed_by', UNKNOWN_PERSON)})"
             self._signers[record.key] = [name]
             self._approvers[record.subject][name] = None
             self._data[record.subject].update(record.data)

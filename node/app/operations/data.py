@@ -124,7 +124,7 @@ ROWS: Final = (
             "Approve a linkage. A first approval needs `data_set` and `ids_max`.",
             "Outcome",
             _LINKAGE,
-            {**_LINKAGE_CHOICES, "data_set": APPROVAL_DATA["data_set"], "id_columns": Texts | Text},
+            {**_LINKAGE_CHOICES, "data_set": APPROVAL_DATA["data_set"], "id_columns": Texts | Text, "repeat_under": Id},
         ),
         has_form=True,
         is_two_person=True,

@@ -155,6 +155,14 @@ def approve(
     columns: Columns = None,
     name: Name = "",
     read_as: ReadAs = None,
+    repeat_under: Annotated[
+        str,
+        typer.Option(
+            metavar="AGREEMENT",
+            help="Also approve repeats with the same terms and columns, and your data set's latest version, while this "
+            "agreement is in force. --ids-max is then the total of all runs. An opt-out or a restore pauses this.",
+        ),
+    ] = "",
     comment: Comment = "",
     wait: Wait = False,
     yes: Yes = False,
@@ -177,6 +185,7 @@ def approve(
             columns=_split(columns),
             name=name,
             read_as=read_as or (),
+            repeat_under=repeat_under,
             comment=comment,
         )
 
@@ -199,7 +208,7 @@ def stop(
 ) -> None:
     """Stop a linkage that you have proposed or approved.
 
-    This takes effect at once, even if your daemon is not running.
+    This takes effect at once, even if your daemon is not running. It also ends your approval of the linkage's repeats.
 
     Example: lepton linkage stop 5be1 --why "wrong data set"
     """
@@ -312,6 +321,7 @@ def _rows(linkage: Linkage) -> list[tuple[str, str]]:
         ("your data", f"{permit['data_set']}, version {permit['version']}"),
         ("your id", ", ".join(permit["id_columns"])),
         ("your quota", f"{permit['ids_tested']:,} of {permit['ids_max']:,} ids used"),
+        ("repeats under", permit.get("repeat_under", "")[:16]),
         ("new data set", permit["name"]),
         ("its columns", ", ".join(permit["columns"])),
     ]

@@ -51,6 +51,8 @@ class Kind(enum.IntEnum):
     """A linkage: the other member may test its ids against those of one version of a data set."""
     OFFER = 18
     """This member: other members may run their items on its machines, and lease its capacity."""
+    REPEAT = 19
+    """The digest of a linkage's terms: the daemon approves its repeats with later versions of one data set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +136,7 @@ class Permit:
     exposure: Exposure | None = None
     """That of a job or study."""
     quota_of: str = ""
-    """The earlier version of the study whose count of queries this one continues."""
+    """The subject whose count this one continues: an earlier version of the study, or the repeats of a linkage."""
 
     @property
     def orgs(self) -> tuple[OrgId, ...]:

@@ -72,6 +72,7 @@ class Refusal(enum.Enum):
     DATA_ENDED = "the grant under which this member fetched the data was revoked or cancelled, or has lapsed"
 
 
+_LINKING: Final = (Kind.LINKAGE, Kind.REPEAT)
 _DATA_REFUSALS: Final = {
     Condition.USABLE: None,
     Condition.DELETED: Refusal.DATA_DELETED,
@@ -108,7 +109,7 @@ def why_not(journal: Journal, policy: EgressPolicy, use: Use, now_ms: int) -> Re
         return refusal
     if permit.exposure is not None and any(violations(policy, permit.exposure, use.values)):
         return Refusal.EGRESS
-    if permit.name.kind is Kind.LINKAGE and not allows_linkage(policy):
+    if permit.name.kind in _LINKING and not allows_linkage(policy):
         return Refusal.NO_LINKAGE
     if not use.status.is_usable:
         return refusal_for(use.status)
@@ -195,7 +196,7 @@ def _charges(
     """Each charge of a release, with its account's limit and the refusal for exceeding that."""
     if use.output is not Output.INPUT:
         return
-    over_quota = Refusal.OVER_IDS_MAX if permit.name.kind is Kind.LINKAGE else Refusal.OVER_QUOTA
+    over_quota = Refusal.OVER_IDS_MAX if permit.name.kind in _LINKING else Refusal.OVER_QUOTA
     yield Charge(quota_account(permit), queries), permit.quota, over_quota
     yield Charge(privacy_account(permit), cost), permit.limit, Refusal.OVER_LIMIT
     for data, budget in _budgets(journal, permit):

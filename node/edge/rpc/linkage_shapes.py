@@ -22,6 +22,8 @@ class LinkageOptions(TypedDict):
     columns: NotRequired[list[str]]
     """The columns that a match keeps."""
     read_as: NotRequired[list[str]]
+    repeat_under: NotRequired[str]
+    """The id of the agreement until whose end the daemon approves repeats. `ids_max` is then the total of all."""
 
 
 class LinkageField(TypedDict):
@@ -75,6 +77,8 @@ class LinkageReview(TypedDict):
     """For each id column except dates, its most frequent shapes with their numbers of rows."""
     adds_version: NotRequired[bool]
     """Whether an earlier linkage has stored the new data set."""
+    repeats_until_ms: NotRequired[int | None]
+    """With `repeat_under`, the end of that agreement."""
     peer_ids_before: NotRequired[int | None]
     """The size of the other member's list in the last finished linkage with it."""
 
@@ -93,6 +97,8 @@ class LinkagePermit(TypedDict):
     ids_max: int
     ids_tested: int
     """How much of `ids_max` the other member has used."""
+    repeat_under: NotRequired[str]
+    """The agreement under which repeats are approved in advance, and share `ids_max`; empty if they are not."""
 
 
 class LinkageResult(TypedDict):

@@ -7,6 +7,7 @@ from node.app.consent.entries.approvals import approval_in, job_or_study, option
 from node.app.consent.entries.following import open_approvals
 from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.consent.entries.job_permits import validated_id
+from node.app.consent.entries.linkage_repeats import OPTED_OUT, is_paused
 from node.app.consent.entries.linkages import choices_of
 from node.app.consent.entries.shown import ReplicaTerms, id_in
 from node.app.consent.entries.task_versions import versions_opened, versions_read
@@ -60,6 +61,10 @@ def _needed(statuses: Statuses, journal: Journal, permit: Permit) -> Iterator[Da
                 yield permit_status(statuses, Name.of(Kind.JOB, job))
         case Kind.LINKAGE:
             yield statuses.of_selection(choices_of(permit).source.selection, Action.SHARE)
+        case Kind.REPEAT:
+            if is_paused(journal, permit):
+                yield DataStatus(Condition.PAUSED, OPTED_OUT)
+            yield statuses.of_latest(permit.data[0], Action.SHARE)
         case Kind.REPLICA:
             terms = decode(ReplicaTerms, permit.terms)
             yield statuses.of_version(terms.call.data, terms.fingerprint, Action.KEEP)

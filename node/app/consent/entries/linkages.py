@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from node.app.folder.selections import SelectedDataSet
@@ -56,10 +56,12 @@ def name_of(id_: Digest) -> Name:
 
 
 def permit_of(journal: Journal, org: OrgId, id_: Digest, terms: Terms, choices: Choices, ids_max: int) -> Permit:
-    """The permit that the approval of these terms gives."""
+    """The permit that the approval of these terms gives. It continues the count of an earlier approval."""
     recipients = journal.recipients([terms.peer_of(org)])
     data = (choices.source.data,)
-    return Permit(name_of(id_), title_of(terms), encode(terms), data, recipients, encode(choices), quota=ids_max)
+    permit = Permit(name_of(id_), title_of(terms), encode(terms), data, recipients, encode(choices), quota=ids_max)
+    earlier = journal.last(permit.name)
+    return permit if earlier is None else replace(permit, quota_of=earlier.quota_of)
 
 
 def title_of(terms: Terms) -> str:
@@ -97,7 +99,7 @@ def unfinished(journal: Journal) -> list[Permit]:
 
 def restore_stops(journal: Journal) -> Iterator[Stop]:
     """The ledger doesn't know what a quota has been charged, so after a restore a person must set it again."""
-    for permit in unfinished(journal):
+    for permit in (*unfinished(journal), *journal.permits(Kind.REPEAT)):
         yield Stop(permit.name, RESTORED)
 
 

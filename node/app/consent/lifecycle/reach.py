@@ -74,7 +74,7 @@ class Reach:
 
 def output_of(permit: Permit) -> Output:
     """The most that a permit lets out."""
-    if permit.name.kind in (Kind.JOB, Kind.STUDY, Kind.LINKAGE):
+    if permit.name.kind in (Kind.JOB, Kind.STUDY, Kind.LINKAGE, Kind.REPEAT):
         return Output.INPUT
     if permit.name.kind is Kind.GRANT and permit.terms and stated_terms(permit).releases_rows:
         return Output.ROWS

@@ -1,4 +1,4 @@
-"""The operator's calls that review, propose and approve a linkage. Only they write its permit."""
+"""The operator's calls that review, propose and approve a linkage. Only they and `repeats` write its permit."""
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from node.analytics.linkage.messages import IdSummary
 from node.app.consent.datasets.linked_data import last_linkage
+from node.app.consent.entries.linkage_repeats import Repeats, exclusion_count, why_not_covered, with_repeats
 from node.app.consent.entries.linkages import (
     Choices,
     IdSource,
@@ -31,18 +32,20 @@ from node.app.daemon.linkages.data import LinkageData
 from node.app.daemon.linkages.options import Options, parse_options, parse_terms
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
+from node.app.text.timestamps import until_text
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.types import Digest, OrgId, data_owner
-from node.core.permits import Journal, Permit
+from node.core.permits import Entry, Journal, Kind, Name, Permit
 from node.core.permits.journal import FINISHED
 from node.edge.rpc import OperatorRefusal, Outcome
 from node.edge.rpc.linkage_shapes import LinkageReview
 from node.ledger import protocol
 from node.ledger.apply import members_at_head
-from node.ledger.contracts import linkages
+from node.ledger.contracts import agreements, linkages
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.linkages import Linkage, Terms
 from node.ledger.system import head
 
@@ -56,6 +59,7 @@ class _Checked:
     options: Options
     choices: Choices
     summary: IdSummary
+    repeats: Repeats | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +90,7 @@ class LinkageApprovals:
             "notes": list(summary.notes),
             "shapes": summary.shapes,
             "adds_version": earlier is not None,
+            "repeats_until_ms": None if checked.repeats is None else checked.repeats.until_ms,
         }
 
     async def propose(self, proposal: Mapping[str, Any], options: Mapping[str, Any]) -> Outcome:
@@ -147,7 +152,9 @@ class LinkageApprovals:
         options = parse_options(self.org, terms, given)
         with _refusals():
             _require_unfinished(self.decisions.journal.read(), id_)
-            source = await self._source(options)
+            source = await self.source(options.data_set, options.id_columns, options.read_as)
+            # This comes before the rows are read, so that an opt-out during the review pauses the repeats.
+            repeats = await self._repeats(terms, options, source) if options.repeat_under else None
             subject = "" if id_ == _NOT_PROPOSED else id_.hex()
             begin_review = partial(self.decisions.sign_off.begin_review, "linkage", subject, source.data)
             await asyncio.to_thread(begin_review, id_columns=source.columns, read_as=_without_codes(source.read_as))
@@ -155,17 +162,32 @@ class LinkageApprovals:
                 choices = Choices(source, summary.ids, options.name, options.columns)
             if choices.name:
                 await asyncio.to_thread(self.data.check, id_, terms, choices)
-        return _Checked(terms, options, choices, summary)
+        return _Checked(terms, options, choices, summary, repeats)
 
-    async def _source(self, options: Options) -> IdSource:
-        data, number = split_version(options.data_set)
+    async def _repeats(self, terms: Terms, options: Options, source: IdSource) -> Repeats:
+        """The agreement need not be in force yet, because it may grant the data set that this linkage will store."""
+        id_ = Digest(bytes.fromhex(options.repeat_under))
+        record = agreements.agreement(view(self.state, agreements.NAME), id_)
+        if record is None or record.withdrawn is not None or record.terms.expires_ms <= head(self.state).time_ms:
+            raise OperatorRefusal(f"cannot approve repeats: agreement {id_.hex()[:8]} is unknown, or has ended")
+        self.decisions.seen.require(Name.of(Kind.AGREEMENT, id_), encode(record.terms))
+        choices = Choices(source, 0, options.name, options.columns)
+        if why := why_not_covered(record.terms, terms, choices):
+            raise OperatorRefusal(f"cannot approve repeats: {why}")
+        exclusions = exclusion_count(self.decisions.journal.read(), choices)
+        purpose = await asyncio.to_thread(self.data.purpose_of, source)
+        return Repeats(id_, record.terms.expires_ms, choices, purpose, exclusions)
+
+    async def source(self, data_set: str, id_columns: tuple[str, ...], read_as: tuple[str, ...]) -> IdSource:
+        """The latest version of one of this member's data sets, or that in `NAME@NUMBER`, if it may be linked."""
+        data, number = split_version(data_set)
         if data_owner(data) != self.org:
             raise OperatorRefusal(f"a linkage needs one of your own data sets, as {self.org}/NAME, but got {data}")
         selection, _ = await self.chooser.data_set(data, b"", "", number)
         assert selection.root is not None, "only old records lack it"
         if why := self.agent.why_paused() or self.data.why_not(data, selection.root):
             raise OperatorRefusal(f"cannot link {data}: {why}")
-        return IdSource(data, selection.number, selection.root, options.id_columns, options.read_as)
+        return IdSource(data, selection.number, selection.root, id_columns, read_as)
 
     async def _approve(self, id_: Digest, checked: _Checked) -> Outcome:
         record = self._open(id_)
@@ -190,11 +212,16 @@ class LinkageApprovals:
         outcome = await self.decisions.submit_approved(id_, linkages.NAME, "approve", encode(linkages.Approve(id_)))
         return replace(outcome, notes=notes)
 
-    def _permits(self, id_: Digest, checked: _Checked, journal: Journal) -> list[Permit]:
+    def _permits(self, id_: Digest, checked: _Checked, journal: Journal) -> list[Entry]:
         permit = permit_of(journal, self.org, id_, checked.terms, checked.choices, checked.options.ids_max)
         _require_unfinished(journal, id_)
-        require_not_stopped(journal, permit, later_stops())
-        if (tested := ids_tested(journal, permit)) > checked.options.ids_max:
+        entries: list[Entry] = [permit]
+        if checked.repeats is not None:
+            entries = list(with_repeats(journal, permit, checked.repeats))
+        permits = [entry for entry in entries if isinstance(entry, Permit)]
+        for each in permits:
+            require_not_stopped(journal, each, later_stops())
+        if (tested := max(ids_tested(journal, each) for each in (permit, *permits))) > checked.options.ids_max:
             raise OperatorRefusal(
                 Message.of(
                     "attempts to test {tested:,} ids have already begun, so {--ids-max} cannot be lower than that. To "
@@ -203,7 +230,7 @@ class LinkageApprovals:
                     id=id_.hex()[:8],
                 )
             )
-        return [permit]
+        return entries
 
 
 def _without_codes(read_as: Sequence[str]) -> list[str]:
@@ -219,13 +246,19 @@ def _require_unfinished(journal: Journal, id_: Digest) -> None:
 
 def _decision(id_: Digest, checked: _Checked) -> Decision:
     choices, options = checked.choices, checked.options
+    terms: tuple[tuple[str, str], ...]
     terms = (("data", choices.source.data), *choice_rows(choices), ("ids max", f"{options.ids_max:,}"))
+    content = [encode(checked.terms), encode(choices)]
+    if checked.repeats is not None:
+        until = until_text(checked.repeats.until_ms)
+        terms += (("repeats", f"without a person, under agreement {options.repeat_under[:16]}, until {until}"),)
+        content.append(encode(checked.repeats))
     return Decision(
         kind="linkage",
         subject=id_.hex(),
         title=titled("linkage", id_, title_of(checked.terms)),
         terms=terms,
-        content=digest("lepton/linkage/approval", encode(checked.terms), encode(choices)).hex(),
+        content=digest("lepton/linkage/approval", *content).hex(),
         arguments={"options": options.model_dump(mode="json")},
     )
 

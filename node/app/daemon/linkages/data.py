@@ -72,6 +72,10 @@ class LinkageData:
                 summary = await worker.load(table)
             yield worker, summary
 
+    def purpose_of(self, source: IdSource) -> str:
+        """What the version is registered for. Blocks."""
+        return self._version(source).purpose
+
     def check(self, id_: Digest, terms: Terms, choices: Choices) -> None:
         """Raise unless the vault can take the new data set. Blocks."""
         check_target(self.folder, self.vault(), self._target(id_, terms, choices))

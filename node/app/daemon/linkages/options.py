@@ -23,6 +23,7 @@ class Options(BaseModel, frozen=True, extra="forbid"):
     name: str = ""
     columns: tuple[str, ...] = ()
     read_as: tuple[str, ...] = ()
+    repeat_under: Annotated[str, Field(pattern="^([0-9a-f]{64})?$")] = ""
 
 
 class _Field(BaseModel, frozen=True, extra="forbid"):
@@ -55,6 +56,8 @@ def parse_options(org: OrgId, terms: Terms, given: Mapping[str, Any]) -> Options
         raise OperatorRefusal(f"give one --id for each part of the linkage's id, in this order: {labels}")
     if options.columns and terms.purpose is not Purpose.MATCH:
         raise OperatorRefusal("only a match takes --columns; remove it")
+    if options.repeat_under and org != terms.partner:
+        raise OperatorRefusal("only the partner approves repeats in advance; remove --repeat-under")
     if not _gets_data_set(org, terms):
         if options.name:
             raise OperatorRefusal("this linkage gives you no new data set; remove --name")

@@ -7,6 +7,7 @@ from typing import Any
 
 from node.app.consent.datasets.linkage_results import LinkageResults, NewDataSet, ResultLost
 from node.app.consent.entries.ids import only_id
+from node.app.consent.entries.linkage_repeats import repeat_permit_of, repeats_of
 from node.app.consent.entries.linkages import RESTORED, choices_of, ids_tested, name_of, shown_linkage
 from node.app.consent.kinds.linkage import awaiting
 from node.app.consent.lifecycle.overview import MALFORMED
@@ -14,6 +15,7 @@ from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.seen_terms import SeenTerms
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.linkages.agent import LinkageAgent
+from node.app.daemon.linkages.repeats import RepeatAgent
 from node.app.daemon.queries import Query
 from node.base.codec import encode
 from node.base.messages import Message
@@ -47,6 +49,7 @@ class LinkageReport(Capability):
     seen: SeenTerms
     agent: LinkageAgent
     results: LinkageResults
+    repeats: RepeatAgent
 
     def status(self) -> Mapping[str, Any]:
         waiting = []
@@ -82,6 +85,7 @@ class LinkageReport(Capability):
         permit = journal.last(name_of(id_))
         summary = _summary(id_, record, self._situation(id_, record))
         if permit is None:
+            summary["reason"] = summary["reason"] or self.repeats.why_deferred(id_)
             return {**summary, "permit": None, "result": None}
         result = self._result(id_) if summary["state"] == "done" else None
         return {**summary, "permit": _permit(journal, permit), "result": result}
@@ -159,6 +163,7 @@ def _summary(id_: Digest, record: Linkage, situation: _Situation) -> shapes.Link
 def _permit(journal: Journal, permit: Permit) -> shapes.LinkagePermit:
     choices = choices_of(permit)
     source = choices.source
+    repeats = repeat_permit_of(journal, permit)
     return {
         "data_set": source.data,
         "version": source.number,
@@ -169,4 +174,5 @@ def _permit(journal: Journal, permit: Permit) -> shapes.LinkagePermit:
         "ids": choices.ids,
         "ids_max": permit.quota or 0,
         "ids_tested": ids_tested(journal, permit),
+        "repeat_under": "" if repeats is None else repeats_of(repeats).agreement.hex(),
     }
