@@ -335,9 +335,9 @@ class Data:
         read_as: Sequence[str] = (),
         also: Sequence[str] = (),
     ) -> Excluded:
-        """Add a version without some persons, keep them out of later ones, and stop using the earlier ones.
+        """Replace each version that has some persons by one without them, and keep them out of later versions.
 
-        It takes effect at once, even without the daemon or the ledger, and cannot be undone. Jobs on an earlier version
+        It takes effect at once, even without the daemon or the ledger, and cannot be undone. Jobs on a replaced version
         end at this member, and studies pause until `studies.approve` resumes them. See docs/opt-out.md.
 
         Args:
@@ -352,12 +352,12 @@ class Data:
 
         return await exclude(self._session, name, column, ids, read_as, also)
 
-    async def resume(self, name: str) -> None:
-        """Confirm that a data set which a restore has paused lacks no exclusion. See docs/opt-out.md."""
+    async def resume(self, name: str, *, version: int | None = None) -> None:
+        """Confirm that what a restore or an opt-out has paused has no excluded person. See docs/opt-out.md."""
         # Imported lazily: loads pyarrow.
-        from node.api.exclusions.exclusion import resume
+        from node.api.exclusions.resumption import resume
 
-        await resume(self._session, name)
+        await resume(self._session, name, version)
 
     async def verify(self, name: str | None = None, *, progress: Progress = no_progress) -> Verified:
         """Decrypt and verify every chunk of one data set, or of all. Also deletes orphaned chunks.

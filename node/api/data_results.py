@@ -137,7 +137,7 @@ class Excluded:
     version: int
     """The latest version in the vault, which lacks the rows that match the ids."""
     rows: int
-    """How many rows were removed. If none, no version was added."""
+    """How many rows were removed from the latest version. If none, it stays the latest."""
     unmatched: tuple[str, ...]
     """The new ids that no version has. They are kept out of later versions too."""
     stopped: tuple[str, ...]
@@ -150,9 +150,14 @@ class Excluded:
     """The result for each data set in `also`, and for each that is derived from a covered one."""
     elsewhere: tuple[str, ...] = ()
     """The data sets that were not covered, but have some of the ids in that column or in one joined to it."""
+    replaced: dict[int, int] = field(default_factory=dict)
+    """For each earlier version that had the persons, the number of its replacement."""
 
 
 def exclusion_summary(name: str, result: Excluded) -> str:
     """What an exclusion has done to this data set. A person may remain under a similar id, or without one."""
     rows = counted(result.rows, "row") if result.rows else "no rows"
-    return f"Removed {rows}. Version {result.version} of {name} is the latest."
+    if not result.replaced:
+        return f"Removed {rows}. Version {result.version} of {name} is the latest."
+    earlier = " ".join(f"Version {new} replaces version {old}." for old, new in sorted(result.replaced.items()))
+    return f"Removed {rows} from the latest version of {name}, which is version {result.version}. {earlier}"

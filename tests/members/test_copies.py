@@ -298,7 +298,8 @@ async def test_opt_out_finds_a_join_that_the_journal_has_lost(tmp_path):
             await member.data.exclude("persons", column="id", ids=["p3"])
             erased = await member.data.erase("persons")
 
-        assert {each.name for each in erased.removed} == {"persons", "cohort"}
+        assert [each.name for each in erased.removed] == ["persons"]
+        assert ["version 1 of cohort is paused" in note for note in erased.kept] == [True]
         assert erased.unreachable[0].endswith("lepton data release cohort --at m3 --version 1")
 
 

@@ -10,7 +10,6 @@ from dataclasses import replace
 
 import pytest
 
-from node.api.exclusions.study_copies import add_study_copy
 from node.app.consent.datasets.lineage import record_exclusion
 from node.app.consent.entries.following import follow_permit
 from node.app.consent.entries.shown import Shown, budget_permit
@@ -283,7 +282,7 @@ async def test_exclusion_from_a_removed_source_names_its_descendants(tmp_path):
             await member.data.exclude("persons", column="id", ids=[3])
 
 
-async def test_stopped_join_gets_no_study_copy_after_it_is_derived_again(tmp_path):
+async def test_paused_join_gets_no_replacement_after_it_is_derived_again(tmp_path):
     async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
         await join_cohort(cluster, member, tmp_path)
         await add_rows(cluster, "m1/persons", "id,card\n5,a\n6,b\n7,c\n", tmp_path)
@@ -291,7 +290,8 @@ async def test_stopped_join_gets_no_study_copy_after_it_is_derived_again(tmp_pat
         await member.data.exclude("persons", column="card", ids=["a"])
         await member.data.join("persons", "visits", on=ON, name="cohort", purpose="tests")
         await member.data.exclude("persons", column="id", ids=[6])
-        vault = held_vault(m1)
 
-        with pytest.raises(ExplainedError, match="may have persons who were excluded from persons"):
-            add_study_copy(vault, m1.folder, vault.records.version("cohort", 1))
+        (kept,) = (await member.data.erase("cohort")).kept
+
+        assert "version 1 of cohort is paused, because it may have persons who were excluded from persons" in kept
+        assert held_vault(m1).records.numbers("cohort") == [1, 3]

@@ -346,7 +346,7 @@ async def test_revert_adds_an_earlier_extract_again(add):
             await member.data.refresh("labs")
 
 
-async def test_following_continues_after_a_study_copy_and_a_stop_ends_the_pending_refresh(add):
+async def test_following_continues_after_a_replacement_and_a_stop_ends_the_pending_refresh(add):
     notes = []
     async with study_cluster(1, analyst=False) as net, owner(net.cluster["m1"], say=notes.append) as member:
         await add(member, "persons", PERSONS)

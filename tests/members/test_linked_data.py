@@ -285,6 +285,6 @@ async def test_an_opt_out_by_a_newer_column_or_id_than_the_linkage_had(tmp_path,
 
         await member.data.exclude("customers", column="card", ids=["c24"])
         assert (ages(m1, "customers"), ages(m1, "matched")) == ([20, 21, 23, 25], [20])
-        assert any("own lacks that column of customers, so all its versions stop" in note for note in notes)
+        assert any("own lacks that column of customers, so its version 2 is paused" in note for note in notes)
         with pytest.raises(ExplainedError, match="no longer used"):
             held_vault(m1).require_usable(held_vault(m1).records.version("own"))

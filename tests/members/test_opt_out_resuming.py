@@ -133,11 +133,13 @@ async def test_a_study_on_an_earlier_version_gains_no_rows(tmp_path):
         for persons in ([39], [7], [8, 38, 9]):
             for person in persons:
                 await member.data.exclude("rows", column="id", ids=[person])
-            if not excluded:
+            if persons == [7]:
                 await member.data.remove("rows", version=1)
             excluded += persons
-            assert (await member.studies.get(study))["paused"]
-            await member.studies.approve(study)
+            # The study's version never had the first of them.
+            assert (await member.studies.get(study))["paused"] == (persons != [39])
+            if persons != [39]:
+                await member.studies.approve(study)
             await assert_results_lack(bench, excluded)
 
         await bench.propose(amends=bytes.fromhex(study))
@@ -150,7 +152,7 @@ async def test_a_study_on_an_earlier_version_gains_no_rows(tmp_path):
         assert (await member.status())["paused_data"] == {}
 
 
-async def test_a_study_copy_is_never_the_latest_version(tmp_path):
+async def test_the_replacement_of_an_earlier_version_is_the_latest_only_after_the_later_ones_are_removed(tmp_path):
     async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         study = await start_on_data_set(bench, tmp_path)
         (file := tmp_path / "rows.csv").write_text(REFRESHED)
@@ -163,11 +165,14 @@ async def test_a_study_copy_is_never_the_latest_version(tmp_path):
         assert ids_in(m2) == {f"{id_:03}" for id_ in range(40)} - {"007"}
         assert (await member.data.show("rows"))["version"] == 3
         assert (await member.data.extract("rows", tmp_path / "out")).version == 3
-        assert [(await member.data.remove("rows")).version for _ in range(3)] == [3, 2, 1]
+        assert [(await member.data.remove("rows")).version for _ in range(2)] == [3, 2]
+        assert (await member.data.show("rows"))["version"] == 4
         await member.studies.approve(study)
         await member.data.exclude("rows", column="id", ids=[8])
         await member.studies.approve(study)
         await assert_results_lack(bench, (7, 8))
         assert len(list(sharing.versions(view(m2.up.store.state, sharing.NAME), DATA))) == 3
-        with pytest.raises(DaemonRefused, match="no registered version"):
-            await member.studies.approve((await bench.propose()).hex(), data_set="rows")
+        await bench.propose()
+        await bench.approve("m1")
+        await bench.approve("m2", "", data_set=DATA)
+        await assert_results_lack(bench, (7, 8))

@@ -154,25 +154,3 @@ async def test_a_restored_folder_says_that_the_version_is_not_registered(tmp_pat
             excluded = await restored.data.exclude("rows", column="id", ids=[7])
 
         assert (excluded.is_pending, "version 2 still has to be registered" in " ".join(notes)) == (True, True)
-
-
-async def test_erase_keeps_a_version_until_its_other_persons_are_in_a_usable_one(tmp_path):
-    notes = []
-    async with Cluster(["m2"], network="memory") as cluster, owner(m2 := cluster["m2"], say=notes.append) as member:
-        for ids in ((1, 2, 3), (1, 4), (4, 5)):
-            await add(member, tmp_path, *ids)
-
-        await member.data.exclude("rows", column="id", ids=[1])
-        erased = await member.data.erase("rows")
-
-        finding = "version 1 of rows, which has 2 other persons"
-        assert [finding in note for note in notes if "other person" in note] == [True]
-        assert [finding in note for note in erased.kept] == [True]
-        assert [each.version for each in erased.removed] == [2]
-
-        (tmp_path / "rows.csv").write_text("id,age\n1,50\n2,50\n3,50\n")
-        await member.data.add(tmp_path / "rows.csv", "rows", revert=True, **DESCRIPTION)
-        erased = await member.data.erase("rows")
-
-        assert ([each.version for each in erased.removed], erased.kept) == ([1], ())
-        assert ids_in(m2) == ["2", "3"]

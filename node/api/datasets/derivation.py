@@ -5,7 +5,7 @@ A command that derives one only has to compute its table, and say where each sou
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from node.api.datasets.registration import NewVersion, publish_version, store_version
@@ -33,11 +33,11 @@ class Inherited:
     seen: frozenset[tuple[str, str, str | None]] = frozenset()
     """See `Exclusions.seen`."""
     why_stopped: str = ""
-    """Why the persons cannot be found in it, if so."""
+    """Why the persons cannot be found in any of its versions, if so."""
     read_as: tuple[str, ...] = ()
     """The source's hints, if it has the source's format."""
-    stale: frozenset[Digest] = frozenset()
-    """Its earlier versions in which these lists could miss the persons, because their columns have other names."""
+    undecided: Mapping[Digest, str] = field(default_factory=dict)
+    """The versions in which these lists could miss the persons, each with the reason."""
 
 
 @dataclass(frozen=True, slots=True)

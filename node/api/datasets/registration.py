@@ -188,7 +188,7 @@ async def publish_version(session: Session, vault: Vault, version: Version, new:
     if number is not None and number < version.number:
         session.say(
             f"version {version.number} of {version.name} is version {number} on the ledger, in results and for other "
-            "members, because your vault also numbers unregistered versions, such as study copies"
+            "members, because your vault also numbers unregistered versions, such as earlier ones after an opt-out"
         )
     return outcome
 
@@ -281,7 +281,7 @@ def add_version(
         )
     except DuplicateVersion as duplicate:
         stored = vault.records.version(new.name, duplicate.version)
-        if stored.transaction is not None:
+        if stored.transaction is not None or stored.copy_of is not None:
             raise
         return replace(stored, label=new.label, purpose=new.purpose)
 

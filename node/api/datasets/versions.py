@@ -31,7 +31,7 @@ def find_corruption(vault: Vault, name: str, version: int | None) -> Damage | No
     """Return the error in the selected version's metadata, or None if it is intact."""
     records, short_name = vault.records_of(name)
     versions, damages = records.look(short_name)
-    numbers = [entry.number for entry in versions if entry.copy_of is None] + [entry.number for entry in damages]
+    numbers = [entry.order[0] for entry in versions] + [entry.number for entry in damages]
     wanted = version or max(numbers, default=0)
     return next((damage for damage in damages if damage.number == wanted), None)
 

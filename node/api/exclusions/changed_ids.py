@@ -1,11 +1,9 @@
 """Finds the derived data sets that an exclusion may miss, because a person has another id there."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 
-from node.api.datasets.derivation import Inherited
-from node.api.exclusions.filtering import find_excluded, merged_lists, stored_table
+from node.api.exclusions.filtering import find_excluded, stored_table
 from node.api.exclusions.steps import Exclusion
 from node.base.errors import ExplainedError
 from node.base.messages import Message
@@ -13,7 +11,6 @@ from node.base.types import Digest
 from node.core.permits.lineage import Lineage
 from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
-from node.tables.retyped_ids import hides_ids
 
 
 def changed_id_warnings(
@@ -26,7 +23,7 @@ def changed_id_warnings(
         roots = {each.root for each in lineage.ancestors(vault.full_name(name)) if each.data == source.latest.data}
         if not roots or source.latest.root in roots or not vault.records.numbers(name):
             continue
-        found = {id_ for root in roots for id_ in _found_in(vault, source, root, given)}
+        found = {id_ for root in roots for id_ in _found_in(vault, lineage, source, root, given)}
         if absent := present - found:
             warning = Message.warning(
                 "id-may-have-changed",
@@ -41,26 +38,10 @@ def changed_id_warnings(
     return warnings
 
 
-def has_retyped_ids(vault: Vault, name: str, inherited: Inherited, real: Collection[str]) -> bool:
-    """Whether a join in use may have the persons under ids that it has converted. Its sources have the `real` ones."""
-    earlier = vault.exclusions.read(name)
-    exclusions = replace(earlier, seen=earlier.seen | inherited.seen)
-    for version in vault.records.look(name)[0]:
-        if vault.exclusions.retired_by(version.root):
-            continue
-        # An earlier release may have missed the persons of the earlier lists.
-        for given in merged_lists([*earlier.lists, *inherited.lists]):
-            # The exclusion itself deals with a version that it cannot search.
+def _found_in(vault: Vault, lineage: Lineage, source: Exclusion, root: Digest, given: IdList) -> frozenset[str]:
+    """None of the ids, if the version was removed without a replacement, or lacks the column."""
+    for version in vault.records.look(source.latest.name)[0]:
+        if lineage.original(version.root) == lineage.original(root):
             with suppress(ExplainedError):
-                table = stored_table(vault, version)
-                if hides_ids(table.source, given.column, given.ids, find_excluded(table, [given], exclusions), real):
-                    return True
-    return False
-
-
-def _found_in(vault: Vault, source: Exclusion, root: Digest, given: IdList) -> frozenset[str]:
-    """None of the ids, if the version was removed or lacks the column."""
-    with suppress(ExplainedError):
-        if version := vault.records.find(source.latest.name, root):
-            return find_excluded(stored_table(vault, version), [given], source.survey.exclusions).found
+                return find_excluded(stored_table(vault, version), [given], source.survey.exclusions).found
     return frozenset()

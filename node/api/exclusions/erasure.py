@@ -9,25 +9,24 @@ from typing import Final
 from node.api.data_results import Erased
 from node.api.datasets.removal import delete, name_of, remove_command
 from node.api.exclusions.filtering import merged_lists
-from node.api.exclusions.other_persons import stranded_persons
 from node.api.exclusions.overlaps import other_data_sets_with, relatives_with
 from node.api.exclusions.remains import (
-    copy_advice,
     fetched_sources,
     joins_of_copies,
     release_command,
     retired_replicas,
     untraced,
 )
+from node.api.exclusions.replacement import Finding, examine, replace_paused
+from node.api.exclusions.steps import register_replacement
 from node.api.oversight.stop_notes import sent_files
 from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.lineage import lineage_of, retired_versions, retiring_data_set
+from node.app.consent.datasets.replaced import paused_versions
 from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.folder.settings import Folder
 from node.app.text.units import counted
-from node.base.messages import Message
-from node.base.types import Digest
 from node.edge.vault import Vault, Version
 
 _OUTSIDE: Final = (
@@ -43,7 +42,7 @@ async def erase(session: Session, name: str | None) -> Erased:
     vault = await session.vault()
     folder = Folder(session.folder)
     retired = await run_in_thread(lambda: retired_versions(folder, vault))
-    stored, damages = await run_in_thread(vault.look)
+    _, damages = await run_in_thread(vault.look)
     excluded = {vault.full_name(each) for each in vault.exclusions.all()}
     excluded |= {exclusion.data for exclusion in lineage_of(folder).exclusions()}
     named = sorted(excluded) if name is None else [_known(session, vault, name, excluded)]
@@ -56,20 +55,26 @@ async def erase(session: Session, name: str | None) -> Erased:
     for note in await run_in_thread(lambda: dict.fromkeys(_elsewhere(session, vault, excluded.intersection(named)))):
         session.say(note)
 
-    unreplaced = await run_in_thread(partial(_unreplaced, session, vault, stored, versions))
-    kept = list(unreplaced.values())
-    kept += joins_of_copies(folder, vault, places)
+    findings = await run_in_thread(partial(_examine_paused, vault, folder, versions))
+    replaceable = [finding.version for finding in findings if finding.is_replaceable]
+    staying = [finding for finding in findings if not (finding.is_replaceable or finding.has_only_excluded)]
+    kept = list(joins_of_copies(folder, vault, places))
     for damage in (damage for damage in damages if damage.data in affected):
         kept.append(
             f"Version {damage.number} of {name_of(session, damage)} is damaged, and may have excluded persons. To "
             f"delete it, run: {remove_command(session, damage)}"
         )
-    versions = [version for version in versions if version.root not in unreplaced]
+    versions = _except(versions, staying)
     attachments = (await run_in_thread(lambda: locate(session, affected))).attachments
     inputs = {each.permit.name.subject[:12]: each.leftovers for each in attachments if each.leftovers}
     if versions or inputs:
-        session.confirm(_question(session, versions, inputs))
+        session.confirm(_question(session, versions, replaceable, inputs))
 
+    for each in sorted({version.name for version in replaceable}):
+        failed = await _replace(session, vault, each)
+        staying += [finding for finding in failed if finding.version in replaceable]
+    versions = _except(versions, staying)
+    kept[:0] = [finding.advice for finding in staying]
     for task, paths in inputs.items():
         for path in paths:
             path.unlink(missing_ok=True)
@@ -95,8 +100,33 @@ def erasure_advice(session: Session, vault: Vault, places: Whereabouts) -> Itera
             yield f"to delete the versions that still have these persons, run: lepton data erase {name}"
 
 
-def _question(session: Session, versions: Collection[Version], tasks: Collection[str]) -> Question:
-    notes = [f"This deletes version {each.number} of {name_of(session, each)}." for each in versions]
+def _examine_paused(vault: Vault, folder: Folder, retired: Collection[Version]) -> list[Finding]:
+    """Search those that nothing has replaced yet. Release 0.7.0 replaced only the latest version."""
+    names = sorted({version.name for version in retired})
+    paused = [version for name in names for version in paused_versions(folder, vault.records, name)]
+    return [examine(vault, folder, version) for version in paused if version in retired]
+
+
+def _except(versions: Collection[Version], findings: Collection[Finding]) -> list[Version]:
+    roots = {finding.version.root for finding in findings}
+    return [version for version in versions if version.root not in roots]
+
+
+async def _replace(session: Session, vault: Vault, name: str) -> list[Finding]:
+    """Returns the versions that stay paused."""
+    with vault.exclusions.locked(name):
+        replacements = await run_in_thread(partial(replace_paused, vault, Folder(session.folder), name))
+    for number, added in replacements.added.items():
+        session.say(f"version {added.number} of {name} replaces version {number}")
+        await register_replacement(session, vault, added)
+    return replacements.remaining
+
+
+def _question(
+    session: Session, versions: Collection[Version], replaceable: Collection[Version], tasks: Collection[str]
+) -> Question:
+    notes = [f"This first copies the other persons of version {each.number} of {each.name}." for each in replaceable]
+    notes += [f"This deletes version {each.number} of {name_of(session, each)}." for each in versions]
     notes += [f"This deletes the input files of task {task}, which has ended." for task in tasks]
     what = counted(len(versions), "retired version") if versions else "these files"
     return Question(words=f"Erase {what}? This cannot be undone.", notes=tuple(notes))
@@ -127,39 +157,6 @@ def _known(session: Session, vault: Vault, name: str, excluded: Collection[str])
         if not records.last_at_removal(short_name):
             records.version(short_name)
     return data
-
-
-def _only_copies(vault: Vault, stored: Collection[Version], retired: Collection[Version]) -> list[Version]:
-    """The retired versions that nothing has replaced, and that cannot be fetched or derived again."""
-    latest = {}
-    for version in sorted(stored, key=lambda version: version.number):
-        if version.received is None and version.copy_of is None and version.name not in vault.derived:
-            latest[version.data] = version
-    return [version for version in latest.values() if version in retired]
-
-
-def _unreplaced(
-    session: Session, vault: Vault, stored: Collection[Version], retired: Collection[Version]
-) -> dict[Digest, str]:
-    """By fingerprint, why a retired version must stay: erasing it would lose the other persons' rows."""
-    only_copies = _only_copies(vault, stored, retired)
-    notes = {}
-    for version in retired:
-        subject = f"Version {version.number} of {version.name} has excluded persons"
-        if not vault.exclusions.retired_by(version.root):
-            notes[version.root] = (
-                f"{subject}, but the vault is from before that opt-out. Repeat lepton data exclude and then this "
-                f"command, or delete all its rows with: {remove_command(session, version)}"
-            )
-        elif version in only_copies:
-            notes[version.root] = f"{subject}, and no later version replaces it. {copy_advice(session, version)}"
-    roots = {version.root for version in retired if version.root not in notes}
-    for name in sorted({version.name for version in retired if version.received is None}):
-        for version, note in stranded_persons(vault, name, vault.exclusions.read(name), roots):
-            notes[version.root] = Message.of(
-                "{note}. To delete them too, run: {command}", note=note, command=remove_command(session, version)
-            )
-    return notes
 
 
 def _unreachable(session: Session, vault: Vault, data_sets: Collection[str]) -> Iterator[str]:

@@ -1,43 +1,37 @@
-"""Excludes persons from data sets, and stops the use of the versions that have them. See docs/opt-out.md."""
+"""Excludes persons from data sets, and replaces the versions that have them. See docs/opt-out.md."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from node.api.data_results import Excluded
-from node.api.datasets.derivation import Inherited, Passed, inherited
+from node.api.datasets.derivation import Passed
 from node.api.datasets.lineage import survivors
 from node.api.errors import InvalidArgument
-from node.api.exclusions.changed_ids import changed_id_warnings, has_retyped_ids
+from node.api.exclusions.changed_ids import changed_id_warnings
 from node.api.exclusions.erasure import erasure_advice
-from node.api.exclusions.linked import inherited_by_linked, is_linked
+from node.api.exclusions.inheritance import Inheritance
 from node.api.exclusions.overlaps import other_data_sets_with, relatives_with
-from node.api.exclusions.redcap_records import has_missed_records
 from node.api.exclusions.remains import exposure, leftovers
+from node.api.exclusions.replacement import replace_paused
 from node.api.exclusions.steps import (
     Exclusion,
-    add_versions,
-    check_for_losses,
     describe,
     enforce,
     finish,
     latest_version,
     prepare,
-    registered_versions,
 )
 from node.api.exclusions.stopped_versions import StoppedVersions, enforce_stop, plan_stop
 from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.lineage import lineage_of
-from node.app.folder.restores import is_restored, restore_id
 from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
 from node.base.messages import Message
-from node.base.types import Digest
-from node.core.permits.lineage import Lineage
-from node.edge.vault import Vault, Version
+from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
 from node.tables.ids import clean_ids, read_ids
 
@@ -75,14 +69,14 @@ async def exclude(
                 partial(changed_id_warnings, vault, lineage, prepared[each], given, remaining)
             ):
                 session.say(note)
+        named = names
         names = [each for each in dict.fromkeys([*names, *derived]) if each in prepared]
         exclusions = [prepared[each] for each in names]
         questions = [
             await describe(_naming(session, one, names), vault, one, lists[one.latest.name]) for one in exclusions
         ]
-        for each, reason in stop.reasons.items():
-            if vault.records.numbers(each):
-                session.say(f"{each} {reason}, so all its versions stop. Derive it again")
+        for note in stop.notes:
+            session.say(note)
         remedy = partial(Message.remedy, "also")
         overlaps = await run_in_thread(lambda: other_data_sets_with(vault, given, names, remedy))
         relatives = await run_in_thread(lambda: relatives_with(session, vault, places, given, overlaps.names))
@@ -93,46 +87,31 @@ async def exclude(
         if stop.fingerprints or any(one.survey.retired for one in exclusions):
             exposed = await run_in_thread(lambda: list(exposure(session, places)))
         notes = [note for question in questions for note in question.notes]
-        notes += [use.effect for use in stop.uses]
+        notes += [*stop.notes, *(use.effect for use in stop.uses)]
         session.confirm(Question(words=words, notes=tuple(dict.fromkeys([*notes, *exposed]))))
         # All stop first, so that a version that cannot be written leaves no data set in use.
-        await enforce(session, vault, exclusions[0])
+        source = next(each for each in prepared if each in named)
+        await enforce(session, vault, prepared[source])
         # Before the descendants' own exclusions, because a version keeps the cause that has stopped it.
-        await run_in_thread(partial(enforce_stop, folder, vault, names[0], stop))
-        for one in exclusions[1:]:
-            await enforce(session, vault, one)
-        versions = [await add_versions(session, vault, one) for one in exclusions]
-    pairs = zip(exclusions, versions, strict=True)
-    first, *others = [await finish(session, vault, one, version) for one, version in pairs]
+        await run_in_thread(partial(enforce_stop, folder, vault, source, stop))
+        for each in prepared:
+            if each != source:
+                await enforce(session, vault, prepared[each])
+        searched = {root for one in exclusions for root in one.survey.searched}
+        replacements = {
+            each: await run_in_thread(partial(replace_paused, vault, folder, each, searched))
+            for each in dict.fromkeys([*names, *derived])
+        }
+    first, *others = [await finish(session, vault, prepared[each], replacements[each]) for each in names]
+    for own in replacements.values():
+        for finding in own.remaining:
+            session.say(finding.advice)
     advice = await run_in_thread(lambda: [*leftovers(session, vault, places), *erasure_advice(session, vault, places)])
     # `--yes` skips the question, so its warnings are repeated.
     for note in dict.fromkeys([*exposed, *advice]):
         session.say(note)
     first = replace(first, stopped=tuple(dict.fromkeys([*first.stopped, *(use.name for use in stop.uses)])))
     return replace(first, also=dict(zip(names[1:], others, strict=True)), elsewhere=overlaps.names + relatives.names)
-
-
-async def resume(session: Session, name: str) -> None:
-    """See `Data.resume`."""
-    vault = await session.vault()
-    folder = Folder(session.folder)
-    name = name.removeprefix(f"{session.settings.org}/")
-    data = f"{session.settings.org}/{name}"
-    await run_in_thread(lambda: check_for_losses(vault, folder, name, registered_versions(folder, data)))
-    missing = vault.pauses.missing(name)
-    if vault.records.numbers(name) and await run_in_thread(lambda: is_restored(folder)):
-        # This ends the pause only for commands. The daemon waits for a new block in any case.
-        missing[restore_id(folder)] = "any change since the backup"
-    if not missing:
-        raise InvalidArgument(
-            Message.of("{name} is not a paused data set of this member; to see those, run: {lepton status}", name=name)
-        )
-    descriptions = sorted(missing.values())
-    words = f"Confirm that no exclusion from {name} is missing? If one is, persons who opted out are used again."
-    session.confirm(Question(words=words, notes=tuple(f"The vault lacks {text}." for text in descriptions)))
-    await session.require_record("data-resumed", data=data, missing=descriptions)
-    for change in missing:
-        vault.pauses.settle(name, change)
 
 
 def _require_not_only_in_descendants(session: Session, vault: Vault, name: str) -> None:
@@ -147,127 +126,39 @@ def _require_not_only_in_descendants(session: Session, vault: Vault, name: str) 
 def _prepare_all(
     session: Session, vault: Vault, names: Sequence[str], derived: Sequence[str], given: IdList, read_as: Sequence[str]
 ) -> tuple[dict[str, Exclusion], dict[str, IdList], StoppedVersions]:
-    """By data set: its exclusion and its ids. Then what stops instead."""
+    """By data set, sources first: its exclusion and its ids. Then the versions that pause instead."""
     prepared: dict[str, Exclusion] = {}
     lists: dict[str, IdList] = {}
-    stopped: dict[str, str] = {}
-    stale: set[Digest] = set()
-    passed: dict[str, Passed] = {}
-    lineage = lineage_of(Folder(session.folder))
-    # A data set has more ancestors than any of its sources, so this puts those first.
-    for name in sorted(
-        {*names, *derived}, key=lambda each: (len({one.data for one in lineage.ancestors(vault.full_name(each))}), each)
-    ):
-        own = _inherited(vault, lineage, name, names, passed, stopped)
+    inheritance = Inheritance(vault, Folder(session.folder), names)
+    for name in inheritance.in_order({*names, *derived}):
         real = {id_ for each in names if each in prepared for id_ in prepared[each].survey.found}
-        if own.lists and (reason := _why_missed(vault, lineage, name, own, real, passed)):
-            if name in names:
-                raise InvalidArgument(f"{name} {reason}. Exclude the persons only from its source, which stops it")
-            own = Inherited(why_stopped=reason)
+        own = inheritance.inherit(name, real)
         if name in names:
             lists[name] = given
-        elif own.why_stopped:
-            stopped[name] = own.why_stopped
-            continue
         elif not own.lists:
-            # A linkage matched none of these persons.
+            # A linkage matched none of these persons, or they cannot be found.
             continue
         elif not vault.records.numbers(name):
-            stopped[name] = "is not in the vault"
-            passed[name] = Passed(own.lists, vault.exclusions.read(name))
+            inheritance.stopped[name] = "is not in the vault"
+            inheritance.passed[name] = Passed(own.lists, vault.exclusions.read(name))
             continue
         else:
             lists[name] = own.lists[0]
         # The other hints describe the first data set's file.
         hints = read_as if name == names[0] else [*own.read_as, *(hint for hint in read_as if hint == lists[name].by)]
         try:
-            exclusion = prepare(session, vault, name, lists[name], hints, own)
+            exclusion = prepare(session, vault, name, lists[name], hints, own, is_named=name in names)
         except ExplainedError as error:
             if name in names:
                 raise
-            stopped[name] = f"cannot be searched ({error})"
-            continue
-        if exclusion is None:
-            if name in names:
-                raise InvalidArgument(
-                    Message.of(
-                        "all rows of {name} match: check --column, or run {lepton data remove} {name}", name=name
-                    )
-                )
-            stopped[name] = "has only rows of these persons"
+            inheritance.stopped[name] = f"cannot be searched ({error})"
             continue
         prepared[name] = exclusion
-        stale |= own.stale
-        passed[name] = Passed(tuple(dict.fromkeys([lists[name], *own.lists])), exclusion.survey.exclusions)
+        inheritance.passed[name] = Passed(tuple(dict.fromkeys([lists[name], *own.lists])), exclusion.survey.exclusions)
         if name not in names:
             # A join leaves out many persons, so only the sources report ids without a row.
-            prepared[name].survey.found.update(lists[name].ids)
-    return prepared, lists, plan_stop(session, vault, stopped, stale, prepared)
-
-
-def _why_missed(
-    vault: Vault, lineage: Lineage, name: str, own: Inherited, real: Collection[str], passed: Mapping[str, Passed]
-) -> str:
-    """Why a search of a join for the inherited ids would miss some of the persons' rows, if so."""
-    if has_retyped_ids(vault, name, own, real):
-        return "has converted the ids to numbers or dates"
-    if has_missed_records(vault, lineage, name, own, passed):
-        return "has rows of these persons' REDCap records without their ids"
-    return ""
-
-
-def _inherited(
-    vault: Vault,
-    lineage: Lineage,
-    name: str,
-    names: Collection[str],
-    passed: Mapping[str, Passed],
-    stopped: Collection[str],
-) -> Inherited:
-    """What a data set inherits from the named ones. Behind a linkage, only its data set passes exclusions on."""
-    ancestors = lineage.ancestors(vault.full_name(name))
-    if not ancestors:
-        return Inherited() if name in names else Inherited(why_stopped="has lost the record of its sources")
-    if name not in names and _was_stopped(vault, name):
-        # A new version would bring back the persons of that exclusion.
-        return Inherited(why_stopped="was stopped by an earlier exclusion")
-    own = {each.data: each.data.partition("/")[2] for each in ancestors if each.grant is None}
-    if is_linked(ancestors):
-        sources = {ancestors[0].data}
-    else:
-        direct = (each.data for each in ancestors if each.data in own and each.linkage is None)
-        sources = {data for data in direct if own[data] in names or is_linked(lineage.ancestors(data))}
-    for source in sorted(own[data] for data in sources):
-        if source in stopped and source not in passed:
-            return Inherited(why_stopped=f"is derived from {source}, which stops")
-    excluded = {data: passed[own[data]] for data in sources if own[data] in passed}
-    if excluded and is_linked(ancestors):
-        return inherited_by_linked(vault, name, ancestors[0], excluded[ancestors[0].data])
-    if (latest := _latest(vault, name)) is None:
-        return inherited(ancestors, excluded)
-    return _inherited_by_join(vault, lineage, latest, excluded)
-
-
-def _inherited_by_join(vault: Vault, lineage: Lineage, latest: Version, excluded: Mapping[str, Passed]) -> Inherited:
-    """The latest version decides in which columns the ids are."""
-    by_root = {
-        version.root: inherited(lineage.ancestors_at(version.data, version.copy_of or version.root), excluded)
-        for version in vault.records.look(latest.name)[0]
-    }
-    own = by_root[latest.root]
-    unstopped = (root for root in by_root if vault.exclusions.retired_by(root) in (None, latest.name))
-    stale = (root for root in unstopped if set(by_root[root].lists) != set(own.lists))
-    return replace(own, stale=frozenset(stale))
-
-
-def _latest(vault: Vault, name: str) -> Version | None:
-    """A study copy counts only if there is nothing else."""
-    return max(vault.records.look(name)[0], key=lambda each: (each.copy_of is None, each.number), default=None)
-
-
-def _was_stopped(vault: Vault, name: str) -> bool:
-    latest = _latest(vault, name)
-    return latest is not None and vault.exclusions.retired_by(latest.root) not in (None, name)
+            exclusion.survey.found.update(lists[name].ids)
+    return prepared, lists, plan_stop(session, vault, inheritance.stopped, inheritance.undecided, prepared)
 
 
 async def _read_list(

@@ -3,7 +3,7 @@
 Functions block, and raise `VaultError` and `OSError`.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -18,10 +18,11 @@ from node.app.consent.datasets.deriving import as_parquet
 from node.base.errors import ExplainedError
 from node.base.read_hints import REDCAP_CHOICES
 from node.base.spellings import match_names
+from node.base.types import Digest
 from node.core.permits.lineage import Ancestor
 from node.edge.vault import Vault
 from node.edge.vault.derivations import KeyMap
-from node.edge.vault.exclusions import IdList
+from node.edge.vault.exclusions import Exclusions, IdList
 from node.ledger.contracts.linkages import IdKind
 from node.tables import TableSource, parse_read_as
 from node.tables.matcher import match_ids
@@ -45,21 +46,36 @@ def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passe
         return Inherited(why_stopped="has lost the ids of its keys")
     earlier = vault.exclusions.read(name).ids()
     excluded: set[str] = set()
+    untraced: set[str] = set()
     for key_map in key_maps:
         remaining = {id_ for key, id_ in key_map.ids.items() if (KEY_COLUMN, key) not in earlier}
         listed, known = _search_source(vault, source_name, key_map, passed)
         if lost := remaining - known:
             listed_directly = _search_ids(lost, key_map, passed.lists)
             if listed_directly is None:
-                reason = f"has persons whose rows in {source_name} were removed, so it may have these"
-                return Inherited(why_stopped=reason)
-            listed |= listed_directly
+                untraced.update(key for key, id_ in key_map.ids.items() if id_ in lost)
+            else:
+                listed |= listed_directly
         listed |= _search_loosely(key_map, passed.lists)
         # Keys that are already excluded are listed too, so that repeating a command completes it.
         excluded.update(key for key, id_ in key_map.ids.items() if id_ in listed)
+    reason = f"has persons whose rows in {source_name} were removed or cannot be searched"
+    undecided = dict.fromkeys(_versions_with(vault, name, untraced), reason)
     if not excluded:
-        return Inherited()
-    return Inherited((IdList(KEY_COLUMN, tuple(sorted(excluded))),))
+        return Inherited(undecided=undecided)
+    return Inherited((IdList(KEY_COLUMN, tuple(sorted(excluded))),), undecided=undecided)
+
+
+def _versions_with(vault: Vault, name: str, keys: Collection[str]) -> Iterator[Digest]:
+    """The versions that have, or may have, any of these keys."""
+    if not keys:
+        return
+    lists = [IdList(KEY_COLUMN, tuple(sorted(keys)))]
+    for version in vault.records.look(name)[0]:
+        with suppress(ExplainedError):
+            if not find_excluded(stored_table(vault, version), lists, Exclusions()).found:
+                continue
+        yield version.root
 
 
 def _search_loosely(key_map: KeyMap, lists: Sequence[IdList]) -> set[str]:
@@ -78,7 +94,7 @@ def _lacks_column(vault: Vault, name: str, lists: Sequence[IdList]) -> bool:
     stored, _ = vault.records.look(name)
     if not stored:
         return False
-    names = [column.name for column in stored[-1].columns]
+    names = [column.name for column in max(stored, key=lambda version: version.order).columns]
     return not all(match_names([entry.column], names) for entry in lists)
 
 

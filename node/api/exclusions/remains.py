@@ -8,6 +8,7 @@ from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.oversight.stop_notes import sent_files
 from node.api.session import Session
 from node.app.consent.datasets.lineage import lineage_of, retiring_data_set
+from node.app.consent.datasets.replaced import paused_versions
 from node.app.consent.datasets.whereabouts import Replica, Whereabouts
 from node.app.folder.settings import Folder
 from node.base.messages import Message
@@ -51,9 +52,9 @@ def leftovers(session: Session, vault: Vault, places: Whereabouts) -> Iterator[s
         )
     for data, roots in _retired_copies(folder, vault, places).items():
         name = data.partition("/")[2]
-        for version in vault.records.look(name)[0]:
+        for version in paused_versions(folder, vault.records, name):
             if version.root in roots:
-                yield f"{name} has a copy that is no longer used. {copy_advice(session, version)}"
+                yield f"{name} has a copy that is no longer used. {_copy_advice(session, version)}"
     yield from joins_of_copies(folder, vault, places)
     yield from fetched_sources(folder, vault, places)
 
@@ -71,11 +72,11 @@ def fetched_sources(folder: Folder, vault: Vault, places: Whereabouts) -> Iterat
         )
 
 
-def copy_advice(session: Session, version: Version) -> str:
+def _copy_advice(session: Session, version: Version) -> str:
     """What to do with a retired version that the opt-out has not replaced. It may lack that opt-out's id column."""
     return (
-        f"To keep its other rows, add a version of {version.name} without the persons, or exclude them there if it "
-        f"has a column with their ids. To delete it, run: {remove_command(session, version)}"
+        f"To keep its other rows, exclude the persons from {version.name} too, by a column that has their ids. To "
+        f"delete it, run: {remove_command(session, version)}"
     )
 
 

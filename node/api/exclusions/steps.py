@@ -1,21 +1,20 @@
-"""The steps that exclude persons from one data set. `data_exclusion` takes them in this order."""
+"""The steps that exclude persons from one data set. `exclusion` takes them in this order."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from node.api.data_results import Excluded
 from node.api.datasets.derivation import Inherited
-from node.api.datasets.registration import NewVersion, add_version, publish_version
+from node.api.datasets.registration import NewVersion, publish_version
 from node.api.datasets.uses import Use, uses_of
 from node.api.datasets.versions import permitted_holders
 from node.api.errors import InvalidArgument
-from node.api.exclusions.filtering import find_excluded, originals_to_retire, retire, stored_table, without_excluded
-from node.api.exclusions.other_persons import stranded_persons
-from node.api.exclusions.study_copies import add_study_copies, add_study_copy
+from node.api.exclusions.filtering import retire, stored_table
+from node.api.exclusions.replacement import Replacements
+from node.api.exclusions.survey import Survey, survey_versions
 from node.api.session import Question, Session, run_in_thread
-from node.app.consent.datasets.exclusions import copies_of, identities_of
-from node.app.consent.datasets.lineage import record_exclusion, record_replacement
+from node.app.consent.datasets.lineage import record_exclusion
 from node.app.consent.datasets.lost_exclusions import (
     EXCLUDED,
     RecordedExclusion,
@@ -32,7 +31,6 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.text.units import counted
-from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.read_hints import ALL_ROWS, HIDDEN_ROWS, VISIBLE_ROWS
 from node.base.types import Digest
@@ -42,31 +40,10 @@ from node.edge.storage import SqliteReader
 from node.edge.vault import Vault, Version
 from node.edge.vault.exclusions import Exclusions, IdList
 from node.edge.vault.sources import WORKBOOK
-from node.edge.vault.traces import Trace
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.tables import TableError, open_rows, parse_read_as
-from node.tables.ids import Matches, columns_with
-
-
-@dataclass(slots=True)
-class _Survey:
-    """Where the persons are."""
-
-    exclusions: Exclusions
-    """With what the versions have shown about the ids."""
-    matches: Matches | None = None
-    """In the latest version; None if all lists were applied to it already."""
-    found: set[str] = field(default_factory=set)
-    tables: set[tuple[int, Digest]] = field(default_factory=set)
-    """The size and SHA-256 of each version that has one of them, and the same of all originals."""
-    retired: set[Digest] = field(default_factory=set)
-    replaces_latest: bool = False
-
-    @property
-    def rows(self) -> int:
-        """How many of them the latest version has."""
-        return 0 if self.matches is None else int(self.matches.is_listed.sum())
+from node.tables.ids import columns_with
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +59,7 @@ class Exclusion:
     recorded: Sequence[RecordedExclusion]
     missing: Mapping[Digest, str]
     """What the vault lacks, if the data set is paused."""
-    survey: _Survey
+    survey: Survey
     uses: Sequence[Use]
 
     @property
@@ -95,9 +72,16 @@ class Exclusion:
 
 
 def prepare(
-    session: Session, vault: Vault, name: str, given: IdList, read_as: Sequence[str], inherited: Inherited
-) -> Exclusion | None:
-    """Find the persons and the uses of their rows, or None if all rows match. The caller holds the data set's lock."""
+    session: Session,
+    vault: Vault,
+    name: str,
+    given: IdList,
+    read_as: Sequence[str],
+    inherited: Inherited,
+    *,
+    is_named: bool,
+) -> Exclusion:
+    """Find the persons and the uses of their rows. The caller holds the data set's lock."""
     folder = Folder(session.folder)
     latest = latest_version(vault, name)
     before = vault.exclusions.read(name)
@@ -112,9 +96,11 @@ def prepare(
     registered = registered_versions(folder, latest.data)
     recorded = check_for_losses(vault, folder, name, registered)
     missing = vault.pauses.missing(name)
-    survey = _survey(vault, folder, latest, after, registered)
-    if survey.matches is not None and survey.matches.is_listed.all():
-        return None
+    survey = survey_versions(vault, folder, latest, after, registered, inherited.undecided, given if is_named else None)
+    if is_named and survey.matches is not None and survey.matches.is_listed.all():
+        raise InvalidArgument(
+            Message.of("all rows of {name} match: check --column, or run {lepton data remove} {name}", name=name)
+        )
     uses = uses_of_all(session, vault, survey.retired)
     new = replace(given, ids=new_ids)
     return Exclusion(latest, before, after, new, registered, recorded, missing, survey, uses)
@@ -135,9 +121,10 @@ async def describe(say: Callable[[str], None], vault: Vault, exclusion: Exclusio
         say(warning)
         words = f"No id matches column {given.column}. {words}"
         effects.insert(0, warning)
-    for note in await run_in_thread(lambda: _stranded_notes(vault, exclusion)):
-        say(note)
-        effects.append(note)
+    for number, rows in sorted(exclusion.survey.earlier_rows.items()):
+        effects.append(f"This also removes {counted(rows, 'row')} from version {number} of {latest.name}.")
+    for number, error in sorted(exclusion.survey.unsearchable.items()):
+        effects.append(f"This pauses version {number} of {latest.name}, which cannot be searched: {error}")
     if exclusion.missing:
         warning = _pause_warning(latest.name, exclusion.missing.values())
         say(warning)
@@ -165,23 +152,15 @@ async def enforce(session: Session, vault: Vault, exclusion: Exclusion) -> None:
         _settle_repeated(session, vault, latest.name, exclusion.missing, exclusion.recorded)
 
 
-async def add_versions(session: Session, vault: Vault, exclusion: Exclusion) -> Version:
-    """Add what takes the place of the stopped versions. Returns the latest version."""
-    folder, latest, matches = Folder(session.folder), exclusion.latest, exclusion.survey.matches
-    version = latest
-    if matches is not None and exclusion.survey.replaces_latest:
-        version = await run_in_thread(lambda: _add(vault, folder, latest, matches))
-        await run_in_thread(lambda: record_replacement(folder, version, latest))
-    for note in await run_in_thread(lambda: add_study_copies(vault, folder, latest.owner, latest.name)):
-        session.say(note)
-    return version
-
-
-async def finish(session: Session, vault: Vault, exclusion: Exclusion, version: Version) -> Excluded:
-    """Register the version."""
+async def finish(session: Session, vault: Vault, exclusion: Exclusion, replacements: Replacements) -> Excluded:
+    """Register the latest version."""
     latest, registered, name = exclusion.latest, exclusion.registered, exclusion.latest.name
-    if version.copy_of is not None:
-        registered = []  # A study copy is never registered.
+    version = replacements.added.get(latest.number, latest)
+    earlier = {number: added.number for number, added in replacements.added.items() if number != latest.number}
+    stopped = tuple(use.name for use in exclusion.uses)
+    result = Excluded(version.number, exclusion.rows, exclusion.unmatched, stopped, None, False, replaced=earlier)
+    if version.copy_of is not None or vault.exclusions.retired_by(version.root):
+        return result
     if version.kind != latest.kind:
         session.say(f"version {version.number} is a Parquet file, with the same values")
     outcome = await _publish(session, vault, version, registered) if registered else None
@@ -197,8 +176,14 @@ async def finish(session: Session, vault: Vault, exclusion: Exclusion, version: 
                 name=name,
             )
         )
-    stopped = tuple(use.name for use in exclusion.uses)
-    return Excluded(version.number, exclusion.rows, exclusion.unmatched, stopped, outcome, is_pending)
+    return replace(result, outcome=outcome, is_pending=is_pending)
+
+
+async def register_replacement(session: Session, vault: Vault, version: Version) -> None:
+    """Register it if it replaces the latest version of a registered data set."""
+    registered = await run_in_thread(lambda: registered_versions(Folder(session.folder), version.data))
+    if registered and version.copy_of is None:
+        await _publish(session, vault, version, registered)
 
 
 def check_for_losses(
@@ -213,13 +198,6 @@ def check_for_losses(
     check_ledger(vault, name, registered)
     check_trail(vault, recorded)
     return recorded
-
-
-def _stranded_notes(vault: Vault, exclusion: Exclusion) -> list[str]:
-    """Only the latest version is replaced, so the earlier ones that stop now take their other persons with them."""
-    latest, survey = exclusion.latest, exclusion.survey
-    stopping = {root for root in survey.retired if root != latest.root and not vault.exclusions.retired_by(root)}
-    return [note for _, note in stranded_persons(vault, latest.name, survey.exclusions, stopping)]
 
 
 def _pause_warning(name: str, missing: Iterable[str]) -> str:
@@ -250,10 +228,6 @@ def latest_version(vault: Vault, name: str) -> Version:
                 "only its owner can exclude persons from {name}; delete your copy: {lepton data remove}", name=name
             )
         )
-    stored, damages = records.look(short_name)
-    if stored and not damages and all(version.copy_of for version in stored):
-        # Persons can still opt out of the studies on these.
-        return stored[-1]
     return records.version(short_name)
 
 
@@ -311,74 +285,6 @@ def registered_versions(folder: Folder, data: str) -> list[sharing.DataSet]:
         return list(sharing.versions(view(state, sharing.NAME), data))
 
 
-def _survey(
-    vault: Vault, folder: Folder, latest: Version, exclusions: Exclusions, registered: Sequence[sharing.DataSet]
-) -> _Survey:
-    survey, stored = _Survey(exclusions), vault.records.look(latest.name)[0]
-    # A replica or a backup could bring these back.
-    survey.retired = {entry.commitment for entry in registered} - {version.root for version in stored}
-    for version in reversed(stored):
-        if version != latest and vault.exclusions.retired_by(version.root):
-            survey.retired.add(version.root)
-            continue
-        try:
-            table = stored_table(vault, version)
-            if not (lists := exclusions.unapplied(version.root)):
-                continue
-            matches = find_excluded(table, lists, exclusions)
-        except ExplainedError:
-            if version == latest:
-                raise
-            survey.retired.add(version.root)
-            continue
-        if matches.seen != exclusions.seen:
-            # Any version can show that 7 and 007 are two persons.
-            return _survey(vault, folder, latest, replace(exclusions, seen=matches.seen), registered)
-        survey.found |= matches.found
-        survey.matches = matches if version == latest else survey.matches
-        # A workbook may have the persons in rows or sheets that were not read.
-        if matches.found or version.kind == WORKBOOK:
-            survey.tables.add((version.plain_bytes, table.sha256()))
-            survey.replaces_latest |= version == latest
-    if survey.replaces_latest:
-        survey.retired |= {version.root for version in stored}
-    unsearched = _survey_removed(vault, latest.name, survey)
-    survey.exclusions = replace(exclusions, unsearched=exclusions.unsearched | unsearched)
-    survey.tables |= originals_to_retire(vault, latest.name, survey.tables)
-    survey.retired |= set(copies_of({*exclusions.retired, *survey.tables, *unsearched}, vault, folder))
-    return survey
-
-
-def _survey_removed(vault: Vault, name: str, survey: _Survey) -> set[tuple[int, Digest]]:
-    """Retire the removed versions, unless a stored copy lacks the persons. Returns the contents without a copy."""
-    unsearched = set()
-    for trace in vault.records.history():
-        if not isinstance(trace, Trace) or trace.name != name or vault.exclusions.retired_by(trace.root):
-            continue
-        has_persons = _has_persons(vault, trace, survey.exclusions)
-        if has_persons is False:
-            # It is searched again for the persons of the next exclusion.
-            survey.retired.discard(trace.root)
-            continue
-        survey.retired.add(trace.root)
-        if has_persons is None:
-            unsearched |= identities_of(vault, [trace])
-        else:
-            survey.tables |= identities_of(vault, [trace])
-    return unsearched
-
-
-def _has_persons(vault: Vault, trace: Trace, exclusions: Exclusions) -> bool | None:
-    """None if nobody can tell."""
-    if not (lists := exclusions.unapplied(trace.root)):
-        return False
-    for twin in vault.records.identical(trace.root):
-        if isinstance(twin, Version):
-            with suppress(ExplainedError):
-                return bool(find_excluded(stored_table(vault, twin), lists, exclusions).found) or twin.kind == WORKBOOK
-    return None
-
-
 def uses_of_all(session: Session, vault: Vault, fingerprints: Iterable[Digest]) -> list[Use]:
     """The uses of these versions and approved files, with the effect that an exclusion has on each."""
     if not (folder := Folder(session.folder)).ledger.exists():
@@ -420,20 +326,6 @@ def end_uses(folder: Folder, uses: Iterable[Use]) -> None:
     for withdrawal in filter(None, (use.withdrawal for use in uses)):
         with stored_ledger(folder) as state:
             withdraw(folder, read_settings(folder.root).org_id, state, withdrawal)
-
-
-def _add(vault: Vault, folder: Folder, latest: Version, matches: Matches) -> Version:
-    new = NewVersion(latest.name, latest.label, latest.purpose, latest.place, None, ())
-    try:
-        if latest.copy_of is not None:
-            return add_study_copy(vault, folder, latest)
-        with without_excluded(vault, folder, new.name, stored_table(vault, latest), matches) as addition:
-            return addition.add(lambda rows: add_version(vault, rows, new, lambda count: None, vault.origin(latest)))
-    except (ExplainedError, OSError) as error:
-        raise InvalidArgument(
-            f"the earlier versions of {new.name} are no longer used, but no new one was added: {error}\nFix that "
-            "and repeat the command, or add a new version with: lepton data add"
-        ) from error
 
 
 async def _publish(

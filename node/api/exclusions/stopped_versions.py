@@ -1,4 +1,4 @@
-"""Retires the derived versions from which an exclusion cannot remove the persons, and their copies. Functions block."""
+"""Pauses the derived versions in which an exclusion cannot find the persons, and their copies. Functions block."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -8,6 +8,7 @@ from node.api.exclusions.steps import end_uses, registered_versions, uses_of_all
 from node.api.session import Session
 from node.app.consent.datasets.exclusions import copies_of, identities_of
 from node.app.consent.datasets.lineage import record_exclusion
+from node.app.consent.datasets.replaced import unreplaced_versions
 from node.app.folder.settings import Folder
 from node.base.types import Digest
 from node.edge.vault import Vault
@@ -23,10 +24,15 @@ class StoppedVersions:
     fingerprints: set[Digest]
     tables: set[Identity]
     uses: Sequence[Use]
+    notes: Sequence[str]
 
 
 def plan_stop(
-    session: Session, vault: Vault, reasons: Mapping[str, str], versions: Collection[Digest], searched: Collection[str]
+    session: Session,
+    vault: Vault,
+    reasons: Mapping[str, str],
+    versions: Mapping[Digest, str],
+    searched: Collection[str],
 ) -> StoppedVersions:
     """For these `versions`, and the data sets in `reasons`. The `searched` ones answer for their own copies."""
     folder = Folder(session.folder)
@@ -38,7 +44,12 @@ def plan_stop(
     for name in reasons:
         # After a restore, only a replica may have one.
         fingerprints.update(entry.commitment for entry in registered_versions(folder, vault.full_name(name)))
-    return StoppedVersions(reasons, fingerprints, tables, uses_of_all(session, vault, fingerprints))
+    notes = []
+    for name in sorted({each.name for each in stopped}):
+        for version in unreplaced_versions(folder, vault.records, name):
+            if reason := reasons.get(name) or versions.get(version.root):
+                notes.append(f"{name} {reason}, so its version {version.number} is paused")
+    return StoppedVersions(reasons, fingerprints, tables, uses_of_all(session, vault, fingerprints), notes)
 
 
 def enforce_stop(folder: Folder, vault: Vault, source: str, stop: StoppedVersions) -> None:

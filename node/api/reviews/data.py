@@ -21,7 +21,7 @@ async def chosen_version(session: Session, data: str, number: int | None) -> Cho
         return ChosenData(data)
     versions = await _stored_versions(session, data)
     chosen = [version for version in versions if version.number == number]
-    latest = [version for version in versions if version.copy_of is None][-1:]
+    latest = sorted(versions, key=lambda version: version.order)[-1:]
     # The vault's record is this member's own, whereas a quorum could forge the ledger's.
     purposes = dict.fromkeys(version.purpose for version in (*chosen, *latest))
     described = ChosenData(data, number, tuple(purposes))
@@ -44,8 +44,10 @@ async def latest_version(session: Session, data_set: str) -> ChosenData:
         return await chosen_version(session, data, int(given))
     entries = await session.client.query(topics.SHARING, data=data)
     registered = {one["commitment"]: one["version"] for entry in entries for one in entry["history"]}
-    versions = [version for version in await _stored_versions(session, data) if version.copy_of is None]
-    latest = max(versions, key=lambda one: (registered.get(one.root.hex(), 0), one.number), default=None)
+    versions = await _stored_versions(session, data)
+    latest = max(
+        versions, key=lambda one: (registered.get((one.copy_of or one.root).hex(), 0), one.order), default=None
+    )
     return await chosen_version(session, data, None if latest is None else latest.number)
 
 

@@ -35,6 +35,11 @@ def split_version(data: str) -> tuple[str, int | None]:
     return match[1], int(match[2])
 
 
+def _is_later(other: Version, version: Version) -> bool:
+    """A version that was restored from a replica can have a higher number, but keeps the time when it was added."""
+    return other.order > version.order and (version.copy_of is not None or other.added_ms > version.added_ms)
+
+
 class DataChooser:
     """Methods raise `OperatorRefusal`."""
 
@@ -140,9 +145,7 @@ class DataChooser:
         """The version with this number, or the latest. If any version is registered, only those count. Blocking."""
         try:
             records, name = self._vault().records_of(data)
-            stored = [
-                version for version in records.versions(name) if version.copy_of is None or version.number == number
-            ]
+            stored = records.versions(name)
         except VaultError as error:
             raise OperatorRefusal(str(error)) from error
         published = [version for version in stored if version.transaction is not None]
@@ -157,8 +160,8 @@ class DataChooser:
             raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: " + command)
         if not (stored := [version for version in stored if number in (None, version.number)]):
             raise OperatorRefusal(f"this member's vault has no registered version {number} of {data}")
-        version = max(stored, key=lambda version: registered.get(version.root, version.number))
-        later = [other for other in published if other.number > version.number and other.added_ms > version.added_ms]
+        version = max(stored, key=lambda one: (registered.get(one.copy_of or one.root, 0), one.order))
+        later = [other for other in published if _is_later(other, version)]
         if later and number is None and data_owner(data) == self._org:
             raise OperatorRefusal(
                 f"you have registered version {later[-1].number} of {data}, but the ledger's latest is an earlier one. "

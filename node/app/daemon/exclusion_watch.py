@@ -15,6 +15,7 @@ from node.app.consent.datasets.lost_exclusions import (
     with_journal,
 )
 from node.app.folder.settings import Folder
+from node.app.folder.vaults import latest_record
 from node.base.names import is_data_name
 from node.base.ports import StateReader, Writes
 from node.base.types import Digest, Height, OrgId
@@ -73,8 +74,13 @@ class ExclusionWatch(Capability):
     def status(self) -> Mapping[str, Any]:
         paused = {name: why for name in self._pauses.names() if (why := self._pauses.why_paused(name))}
         outdated = [name for name, root in self._latest.items() if retired_by(self._folder.vault, root) == name]
-        unregistered = [name for name in outdated if self._vault().records.numbers(name)]
+        unregistered = [name for name in outdated if self._is_registrable(name)]
         return {"paused_data": paused, "unregistered_data": unregistered}
+
+    def _is_registrable(self, name: str) -> bool:
+        """The inbox lists a latest version that is paused."""
+        latest = latest_record(self._folder, self._org, f"{self._org}/{name}")
+        return latest is not None and latest.copy_of is None and not retired_by(self._folder.vault, latest.root)
 
     def _check_trail(self) -> None:
         try:

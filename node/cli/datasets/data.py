@@ -165,9 +165,9 @@ def exclude(
 ) -> None:
     """Exclude persons who have opted out from a data set.
 
-    Adds a version without their rows, keeps them out of later versions, and stops every use of the earlier ones at this
-    member. Jobs end, and studies pause until an approver runs `lepton study approve`. This cannot be undone. It doesn't
-    recall trained models, published results or copies that others have. See docs/opt-out.md.
+    Replaces each version that has them by one without their rows, also in derived data sets, and keeps them out of
+    later versions. Jobs on a replaced version end, and studies pause until an approver runs `lepton study approve`.
+    This cannot be undone. It doesn't recall trained models, published results or others' copies. See docs/opt-out.md.
 
     It names your other data sets that have these ids in that column, but covers only those in --also.
 
@@ -206,17 +206,23 @@ def _print_exclusion(name: str, result: Excluded) -> None:
 def resume(
     context: typer.Context,
     name: Name,
+    version: Annotated[
+        int | None, typer.Option(min=1, max=INTEGER_MAX, help="A version that an opt-out has paused. Default: all.")
+    ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Resume it without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
-    """Confirm that a paused data set lacks no exclusion.
+    """Confirm that a paused data set or version has nobody who has opted out.
+
+    An opt-out pauses a version that it cannot search. Resuming replaces it by a copy, without the persons that Lepton
+    can find in it.
 
     After a restore, a data set pauses if the ledger or the audit trail shows a change that the vault lacks. If anyone
     has opted out since the backup, repeat `lepton data exclude` instead. See docs/opt-out.md.
 
     Example: lepton data resume patients
     """
-    call_member(context.obj, lambda member: member.data.resume(name), yes=yes, json=json)
+    call_member(context.obj, lambda member: member.data.resume(name, version=version), yes=yes, json=json)
     if json:
         print_json({"resumed": name})
     else:

@@ -131,6 +131,7 @@ class Lineage:
         self._origins: dict[str, tuple[Ancestor, ...]] = {}
         self._derivations: dict[tuple[str, Digest | None], Derivation] = {}
         self._originals: dict[Digest, Digest] = {}
+        self._parents: dict[Digest, Digest] = {}
         self._exclusions: list[Exclusion] = []
         self._retired: dict[Digest, str] = {}
         self._copies: dict[str, tuple[Copy, ...]] = {}
@@ -145,6 +146,7 @@ class Lineage:
                 self._exclusions.append(entry)
                 self._retired.update(dict.fromkeys(entry.retired, entry.data))
             case Replacement():
+                self._parents[entry.root] = entry.parent
                 self._originals[entry.root] = self.original(entry.parent)
             case Copy():
                 self._copies[entry.permit] = (*self.copies(entry.permit), entry)
@@ -202,6 +204,10 @@ class Lineage:
     def original(self, root: Digest) -> Digest:
         """The version from which exclusions have made this one; otherwise the version itself."""
         return self._originals.get(root, root)
+
+    def parent(self, root: Digest) -> Digest | None:
+        """The version that this one has replaced, if any."""
+        return self._parents.get(root)
 
     def exclusions(self, data: str | None = None) -> list[Exclusion]:
         """Those from a data set, or from all, oldest first."""

@@ -77,7 +77,9 @@ class Exclusions:
     seen: frozenset[tuple[str, str, str | None]] = frozenset()
     """See `node.tables.ids.Matches`."""
     unsearched: frozenset[tuple[int, Digest]] = frozenset()
-    """Like `retired`, for tables that may have one of the persons: removed versions, and derived ones that stopped."""
+    """Like `retired`, for tables that may have one of the persons: removed versions, and derived ones that paused."""
+    cleared: tuple[tuple[Digest, int], ...] = ()
+    """Each replacement from which no row had to be removed, and how many of the lists it is known to lack."""
 
     def origin_of(self, table: Digest) -> Filtered | None:
         """How the table was made; None if no rows were removed from it."""
@@ -93,8 +95,8 @@ class Exclusions:
 
     def unapplied(self, root: Digest) -> tuple[IdList, ...]:
         """The lists whose persons the version with this fingerprint may still have."""
-        applied = next((entry.lists for entry in self.filtered if entry.root == root), 0)
-        return self.lists[applied:]
+        applied = dict(self.cleared) | {entry.root: entry.lists for entry in self.filtered if entry.root}
+        return self.lists[applied.get(root, 0) :]
 
     def ids(self) -> set[tuple[str, str]]:
         """Each excluded id, after its column."""

@@ -76,12 +76,19 @@ class Version:
     received: Received | None = None
     """None for this member's own data sets."""
     copy_of: Digest | None = None
-    """Set in a study copy, which has the rows of the earlier version with this fingerprint, less the excluded persons.
+    """Set in the replacement of a version that was not the latest: the fingerprint of the version that it stands for.
 
-    A study copy is never registered, and never the latest version.
+    Such a replacement is never registered.
     """
     is_derived: bool = False
     """Lets a vault that is older than the data set recognize it, when a replica brings it back."""
+    position: int = 0
+    """With `copy_of`, that version's number. It is 0 in the study copies of release 0.7.0."""
+
+    @property
+    def order(self) -> tuple[int, int]:
+        """The latest version has the highest. A replacement follows the version that it replaces."""
+        return self.number if self.copy_of is None else self.position, self.number
 
     @property
     def data(self) -> str:
@@ -144,7 +151,7 @@ class Records:
         return versions, damages
 
     def version(self, name: str, number: int | None = None) -> Version:
-        """A version; by default the newest that is no study copy. Raises `VersionNotFound`, `VersionDamaged`."""
+        """A version; by default the latest in `Version.order`. Raises `VersionNotFound`, `VersionDamaged`."""
         numbers = self.numbers(name)
         if not numbers and "@" in name:
             raise VersionNotFound(f"only study approve takes a name such as {name!r}; pass the name alone")
@@ -159,10 +166,13 @@ class Records:
             )
         available = ", ".join(map(str, numbers))
         if number is None:
+            candidates = []
             for candidate in reversed(numbers):
-                if (version := self._read(name, candidate)).copy_of is None:
-                    return version
-            raise VersionNotFound(f"the vault has only study copies of {name}: name a version ({available})")
+                candidates.append(self._read(name, candidate))
+                if candidates[-1].copy_of is None:
+                    # All lower numbers are earlier in the order too.
+                    break
+            return max(candidates, key=lambda version: version.order)
         if number not in numbers:
             raise VersionNotFound(f"the vault has no version {number} of {name} (available: {available})")
         return self._read(name, number)
@@ -369,6 +379,7 @@ def _from_json(owner: OrgId, name: str, number: int, content: dict[str, Any], di
         added_ms=int(content["added_ms"]),
         transaction=None if content["transaction"] is None else raw("transaction"),
         is_derived=bool(content.get("is_derived")),
+        position=int(content.get("position", 0)),
         copy_of=None if content.get("copy_of") is None else Digest(raw("copy_of")),
         received=None
         if received is None

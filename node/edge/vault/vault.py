@@ -197,13 +197,13 @@ class Vault:
         place: str | None = None,
         progress: Progress = lambda count: None,
         origin: bytes | None = None,
-        copy_of: Digest | None = None,
+        copy_of: Version | None = None,
     ) -> Version:
         """Encrypt and store a new version.
 
         `origin` says how a snapshot of changing data was made, and is stored encrypted. Such data may return to an
-        earlier state, so only the newest version counts as a duplicate, and then gets this origin. `copy_of` makes
-        a study copy, which neither is nor has a duplicate.
+        earlier state, so only the newest version counts as a duplicate, and then gets this origin. With `copy_of`,
+        the new version takes that one's position, and is never a duplicate.
 
         Raises `DuplicateVersion` if a version has exactly the same data, `SourceRefused`, `VaultError`, `OSError`.
         """
@@ -230,7 +230,7 @@ class Vault:
         chunks: ChunkStorage,
         progress: Progress,
         origin: bytes | None,
-        copy_of: Digest | None,
+        copy_of: Version | None,
     ) -> Version:
         # If a record is damaged, its chunks are unknown, so nothing may be deleted.
         with suppress(VersionDamaged):
@@ -265,7 +265,8 @@ class Vault:
                 fingerprint=fingerprint,
                 added_ms=now_ms,
                 transaction=None,
-                copy_of=copy_of,
+                copy_of=None if copy_of is None else copy_of.copy_of or copy_of.root,
+                position=0 if copy_of is None else copy_of.order[0],
                 is_derived=name in self.derived,
             )
             self._keep_origin(version, origin)
@@ -288,12 +289,15 @@ class Vault:
         return version
 
     def _reject_duplicate(self, name: str, fingerprint: bytes, origin: bytes | None) -> None:
-        versions = [version for version in self.records.look(name)[0] if version.copy_of is None]
-        for existing in reversed(versions if origin is None else versions[-1:]):
+        versions = sorted(self.records.look(name)[0], key=lambda version: version.order)
+        candidates = versions if origin is None else [each for each in versions[-1:] if each.copy_of is None]
+        for existing in reversed(candidates):
             if existing.fingerprint == fingerprint and self.exclusions.retired_by(existing.root) is None:
                 if origin:
                     self._keep_origin(existing, origin)
-                raise DuplicateVersion(name, existing.number, is_latest=existing is versions[-1])
+                raise DuplicateVersion(
+                    name, existing.number, is_latest=existing is versions[-1] and not existing.copy_of
+                )
 
     def _keep_origin(self, version: Version, origin: bytes | None) -> None:
         if origin is not None:

@@ -44,15 +44,10 @@ def successor_of(vault: Vault, name: str, table: Digest) -> Version | None:
     return _last_descendant(vault, name, table, usable)
 
 
-def source_of(vault: Vault, name: str, table: Digest) -> Version | None:
-    """The version, even a retired one, from which this table's successor can be made."""
-    return _last_descendant(vault, name, table, vault.records.look(name)[0])
-
-
 def export_of(vault: Vault, rewritten: Version) -> Version | None:
     """The latest version, if the operator has added it to replace one that an exclusion rewrote as Parquet."""
     latest = vault.records.version(rewritten.name)
-    if latest.number <= rewritten.number or is_rewritten(vault, latest):
+    if latest.order <= rewritten.order or is_rewritten(vault, latest):
         return None
     if _persons(vault, latest) != _persons(vault, rewritten):
         raise VaultError(

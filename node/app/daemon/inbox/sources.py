@@ -7,16 +7,19 @@ from typing import Final
 
 from node.app.consent.datasets.fetched import leftovers
 from node.app.consent.datasets.outdated import Derivations, stale_copies
+from node.app.consent.datasets.replaced import paused_versions
 from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import is_stopped_work
 from node.app.daemon.applicants import not_admitted
 from node.app.daemon.inbox.context import Context
 from node.app.daemon.queries.membership import read_membership
+from node.app.folder.vaults import records_of
 from node.app.tasks.submissions import Submissions
 from node.app.text.open_studies import needing_no_decision
 from node.base.messages import Message
 from node.core.permits import Kind, Name
+from node.edge.vault.exclusions import has_exclusions
 
 _NETWORK_CHANGE: Final = "A change to the network waits for your decision"
 
@@ -156,6 +159,24 @@ def _outdated(context: Context) -> Iterator[InboxItem]:
         yield item
 
 
+def _paused_versions(context: Context) -> Iterator[InboxItem]:
+    if not has_exclusions(context.folder.vault):
+        return
+    org = context.shown.org
+    records = records_of(context.folder, org, org)
+    for name in records.names():
+        if paused_versions(context.folder, records, name):
+            yield InboxItem(
+                id=f"{org}/{name}",
+                text="An opt-out has paused versions of {data}: resume or remove them",
+                facts={"data": name},
+                title="An opt-out has paused versions of a data set",
+                page="/data",
+                command=f"lepton data resume {name}",
+                operation="data.exclude",
+            )
+
+
 def _deletions(context: Context) -> Iterator[InboxItem]:
     due = leftovers(context.folder, context.shown.org, context.shown.state, context.now_ms)
     for data in sorted({leftover.source for leftover in due}):
@@ -179,6 +200,7 @@ SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "applicant": _applicants,
     "task": _submissions,
     "result": _held_results,
+    "opt-out": _paused_versions,
     "deletion": _deletions,
 }
 """By the kind of their items, which labels the rows of `status` and the series of `lepton_approvals_pending`."""

@@ -178,7 +178,7 @@ class StudyChooser:
             return notes
         with suppress(OperatorRefusal):
             latest, _ = await self._chooser.data_set(now.data, chosen.used[0].basis or b"", study.terms.purpose)
-            # A study copy has earlier rows than the latest version, even if its number is higher.
+            # A replacement can have earlier rows than the latest version, although its number is higher.
             if latest.number != now.number:
                 notes.append(
                     Message.warning(

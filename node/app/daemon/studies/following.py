@@ -23,7 +23,7 @@ from node.app.consent.lifecycle.in_progress import later_stops, require_not_stop
 from node.app.daemon.studies.amendments import Earlier
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of
 from node.app.folder.settings import Folder
-from node.app.folder.vaults import latest_record, stored_records
+from node.app.folder.vaults import stored_records
 from node.app.text.purposes import is_same_purpose
 from node.base.messages import Message
 from node.base.types import OrgId, data_owner
@@ -129,14 +129,11 @@ class FollowedRefresh:
         return [sharing]
 
     def _is_older(self, data: str, offered: int, in_use: int) -> bool:
-        """A study copy has earlier rows than the vault's latest version, even if its number is higher."""
-        if offered >= in_use:
-            return False
+        """The replacement of an earlier version has a higher number than the versions that follow it."""
         owner = data_owner(data)
         assert owner is not None, "only a member's own data sets are followed"
-        copies = [one.number for one in stored_records(self.folder, owner, data) if one.copy_of is not None]
-        latest = latest_record(self.folder, owner, data)
-        return in_use not in copies or latest is None or offered != latest.number
+        positions = {one.number: one.order[0] for one in stored_records(self.folder, owner, data)}
+        return positions.get(offered, offered) < positions.get(in_use, in_use)
 
     def _require_current_sources(self, journal: Journal, data: str, previous: Permit, permit: Permit) -> None:
         """A derived data set must be up to date, and no source may have a purpose that no approver has seen."""
