@@ -75,7 +75,7 @@ class LineageOracle(Oracle):
         for version in versions:
             if version.root not in self._contents:
                 self._learn(vault, version)
-        return [self._contents[version.root] for version in versions if version.copy_of is None]
+        return [self._contents[version.root] for version in sorted(versions, key=lambda version: version.order)]
 
     def observe(self):
         self.stored()
