@@ -10,6 +10,7 @@ from node.api.arguments import check_reason, parse_operation, parse_org, parse_u
 from node.api.cited_documents import require_cited, salted_digest
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
+from node.api.privacy import note_withheld_key
 from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Agreement
@@ -19,7 +20,7 @@ from node.app.text.timestamps import until_text
 from node.base.messages import Message
 from node.base.types import Digest
 from node.edge.rpc import Outcome, topics
-from node.ledger.contracts.agreements import SCOPE_SINCE, DataVersions, Scope, Sign, Terms, Withdraw
+from node.ledger.contracts.agreements import RECIPIENTS_SINCE, SCOPE_SINCE, DataVersions, Scope, Sign, Terms, Withdraw
 
 
 class Agreements:
@@ -55,12 +56,15 @@ class Agreements:
         until: str,
         conditions: str = "",
         versions: Sequence[int | str] = (),
+        recipients: Sequence[str] = (),
         beneficiaries: Sequence[str] = (),
         document: Path | str | None = None,
         document_sha256: str = "",
         salt: str = "",
     ) -> Outcome:
         """Draft and sign an agreement. It takes effect once all parties have signed.
+
+        From now on, the other parties get new access to your data sets in it only under an agreement in force.
 
         Args:
             title: A short title.
@@ -72,6 +76,7 @@ class Agreements:
             conditions: Further terms in free text. Lepton doesn't enforce them.
             versions: The only versions that it covers, as `name@2`, or as `2` if it has one data set. By default, it
                 covers all versions of a data set, including future ones.
+            recipients: The only parties that can get access under it. By default, all can.
             beneficiaries: Members besides the parties whose jobs, studies and tasks the rows may serve.
             document: A file to cite, such as a contract with prices. Only its salted digest is published.
             document_sha256: The file's SHA-256, instead of `document`.
@@ -83,7 +88,7 @@ class Agreements:
 
         Raises:
             InvalidArgument: A term is malformed, missing or too long, or a data set's owner is not a party.
-                Versions, beneficiaries and documents need protocol version 6.
+                Versions, beneficiaries and documents need protocol version 6, and recipients version 7.
         """
         session = self._session
         terms = Terms(
@@ -99,6 +104,7 @@ class Agreements:
             versions=_parse_versions(session, terms.data, versions),
             others=tuple(sorted(set(map(parse_org, beneficiaries)) - set(terms.parties))),
             document=await run_in_thread(lambda: salted_digest(document, document_sha256, salt)),
+            recipients=tuple(sorted(set(map(parse_org, recipients)))) or None,
         )
         require_none(agreement_problems(replace(terms, scope=scope), time.time_ns() // 1_000_000))
         await session.require_members([*terms.parties, *scope.others])
@@ -121,6 +127,7 @@ class Agreements:
         self,
         agreement: str,
         *,
+        grant: bool = False,
         comment: str = "",
         document: Path | str | None = None,
         document_sha256: str = "",
@@ -129,14 +136,38 @@ class Agreements:
         """Sign an agreement that names this organisation as a party. `comment` goes to its audit trail.
 
         If it cites a document, pass that as for `check_document`.
+
+        `grant` also grants your data sets in it to its recipients, so that they need no request. That covers only the
+        versions without other columns than those of today's latest. It also works after you have signed.
+
+        Raises:
+            InvalidArgument: With `grant`, the agreement names no recipients, or your data sets don't exist yet.
         """
+        # Imported lazily: the small client has no ledger.
+        from node.api.reviews.agreed_grants import agreed_grants, grant_rows
+
+        session = self._session
         details = await self.check_document(agreement, document=document, document_sha256=document_sha256, salt=salt)
+        id_ = Digest(bytes.fromhex(details["id"]))
+        grants = await run_in_thread(lambda: agreed_grants(session, id_)) if grant else []
+        calls: list[tuple[str, str, object]] = [("access", "grant-agreed", call) for call in grants]
+        action = "grant under this agreement"
+        if not grant or session.settings.org in details["missing"]:
+            calls.insert(0, ("agreements", "sign", Sign(id_)))
+            action = "sign this agreement"
+        if not calls:
+            return Outcome(
+                b"", True, 0, True, "", "", ("You have already signed and granted this, so nothing was sent.",)
+            )
         for data in details["data"]:
-            await warn_of_source_purposes(self._session, data, details["purposes"])
-        rows = (*agreement_rows(details), ("action", "sign this agreement"))
-        self._session.confirm(Question(rows, parties=tuple(details["parties"])))
+            await warn_of_source_purposes(session, data, details["purposes"])
+        rows = (*agreement_rows(details), ("action", action), *grant_rows(grants))
+        session.confirm(Question(rows, parties=tuple(details["parties"])))
         with commenting(comment):
-            return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(details["id"]))))
+            outcomes = [await session.submit(*call) for call in calls]
+        for data, recipient in {(call.data, call.recipient) for call in grants if call.granted.releases_rows}:
+            await note_withheld_key(session, data, recipient)
+        return next((outcome for outcome in outcomes if not outcome.accepted), outcomes[0])
 
     async def check_document(
         self, agreement: str, *, document: Path | str | None = None, document_sha256: str = "", salt: str = ""
@@ -194,6 +225,11 @@ def _parse_versions(session: Session, data: Sequence[str], versions: Sequence[in
 
 
 def _with_scope(terms: Terms, scope: Scope, protocol: int) -> Terms:
+    if scope.recipients is not None and protocol < RECIPIENTS_SINCE:
+        raise InvalidArgument(
+            f"an agreement's recipients need protocol version {RECIPIENTS_SINCE}, but the network has {protocol}. "
+            "Until then, draft one agreement with each owner. To vote for the new version, run: lepton network upgrade"
+        )
     if protocol >= SCOPE_SINCE:
         return replace(terms, scope=scope)
     if scope != Scope():
@@ -239,7 +275,13 @@ def agreement_rows(agreement: Agreement) -> tuple[tuple[str, str], ...]:
         ("data", " ".join(agreement["data"])),
         ("purposes", "; ".join(agreement["purposes"])),
         ("operations", " ".join(agreement["operations"])),
-        *scope_rows(agreement["data"], agreement["versions"], agreement["beneficiaries"], agreement["document"]),
+        *scope_rows(
+            agreement["data"],
+            agreement["versions"],
+            agreement["beneficiaries"],
+            agreement["document"],
+            agreement.get("recipients", ()),
+        ),
         ("until", agreement["until"]),
         ("conditions", agreement["conditions"]),
     )

@@ -148,7 +148,7 @@ class Approvals:
             case access.Grant():
                 (request,) = await self._session.client.query(topics.ACCESS, request=decision.subject)
                 return (request["requester"],)
-            case sharing.Authorize(recipient=recipient):
+            case sharing.Authorize(recipient=recipient) | access.GrantAgreed(recipient=recipient):
                 return (recipient,)
             case rules.Deploy() | rules.Upgrade():
                 return (self._session.settings.org,)

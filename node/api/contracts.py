@@ -1,7 +1,7 @@
 """Contracts: the rules with which an organisation decides requests for its data."""
 
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
@@ -153,7 +153,7 @@ class Contracts:
         # Imported lazily: they load every contract.
         from node.app.authoring.files.rules.mistakes import warnings_about
         from node.app.consent.entries.shown import Shown
-        from node.app.consent.lifecycle.rule_preview import Preview, known_labels, known_members
+        from node.app.consent.lifecycle.rule_preview import Preview, known_members, known_texts
         from node.app.consent.lifecycle.store import journal_of
         from node.app.folder.stored_ledger import stored_ledger
 
@@ -166,9 +166,9 @@ class Contracts:
                     "Members' names were not checked, because this folder has no ledger. Name your member with --dir."
                 )
                 tested = _tested(file)
-                return _Examined(tested, notes=[note, *warnings_about(tested.file.rules, None)])
-            labels_of = partial(known_labels, state, self._session.settings.org_id)
-            tested = _tested(file, {*members, *future_members}, protocol.in_force(state), labels_of)
+                return _Examined(tested, notes=[note, *warnings_about(tested.file.rules, {})])
+            texts_of = partial(known_texts, state, self._session.settings.org_id)
+            tested = _tested(file, {*members, *future_members}, protocol.in_force(state), texts_of)
             shown = Shown(self._session.settings.org_id, state, journal_of(folder).read())
             preview = Preview(shown, tested.compiled, future_members, time.time_ns() // 1_000_000)
             return _Examined(tested, tuple(preview.decisions()), tuple(preview.notes()))
@@ -293,13 +293,13 @@ def _tested(
     file: Path,
     members: Collection[str] | None = None,
     in_force: int = protocol.LATEST,
-    labels_of: Callable[[RuleSet], Collection[str]] = lambda _: (),
+    texts_of: Callable[[RuleSet], Mapping[str, Collection[str]]] = lambda _: {},
 ) -> Tested:
     from node.app.authoring.files.rules.cases import run_cases
     from node.app.authoring.files.rules.rulesfile import check_rules, read_rules
 
     rules_file = read_rules(file)
-    compiled, problems = check_rules(rules_file, members, in_force, labels_of(rules_file.rules))
+    compiled, problems = check_rules(rules_file, members, in_force, texts_of(rules_file.rules))
     if problems or compiled is None:
         raise InvalidContract(file, problems)
     return Tested(rules_file, compiled, tuple(run_cases(rules_file, compiled)))

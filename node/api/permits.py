@@ -4,7 +4,7 @@ import builtins
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, cached_property
 from typing import Final
 
 from node.api.arguments import check_reason
@@ -17,9 +17,11 @@ from node.api.oversight.stopping import Stopping
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.requests import BARS_AUTOMATIC
 from node.api.resources import sandbox_warnings
+from node.api.reviews.grant import exception_warnings
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.permit_status import permit_status
 from node.app.consent.datasets.status import Statuses
+from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.shown import Shown
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.gate import policy_of
@@ -47,7 +49,7 @@ _STILL_SHOWN: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class _View:
     """The journal, and the ledger with this member's pending withdrawals."""
 
@@ -69,6 +71,24 @@ class _View:
         except MALFORMED:
             # A forged record must not keep a person from listing and stopping permits.
             return permit_status(Statuses(self.folder, self.shown.org, MemoryState()), name)
+
+    @cached_property
+    def _limit(self) -> AgreementLimit:
+        return AgreementLimit(self.shown)
+
+    def agreement_notes(self, item: Item) -> Iterator[str]:
+        """What to do about a grant that the agreements with its recipient would not allow."""
+        if item.permit.name.kind is not Kind.GRANT or item.state not in ("active", "unconfirmed"):
+            return
+        with suppress(*MALFORMED):
+            if self._limit.is_exceeded_by(item.permit):
+                yield Message.warning(
+                    "grant-exceeds-agreements",
+                    "No agreement limits or ends this grant, although you have signed one with its recipient. End it "
+                    "with `{lepton permit stop} {id}`, or keep it with `{lepton permit confirm} {id}` and "
+                    "{--outside-agreement}",
+                    id=item.permit.name.id[:12],
+                )
 
     def items(self) -> list[Item]:
         return list(items_of(self.shown.journal, self.claims, self.reach.now_ms))
@@ -114,6 +134,8 @@ class Permits:
                 items = [item for item in view.items() if all or _is_current(item)]
                 reach = view.reach
                 summaries = [summary_of(reach, item) for item in items]
+                for summary, item in zip(summaries, items, strict=True):
+                    summary["notes"] += view.agreement_notes(item)
                 return summaries, view.failure
 
         permits, failure = await run_in_thread(read)
@@ -128,7 +150,9 @@ class Permits:
             with self._view() as view:
                 items = view.find(permit)
                 item = next((item for item in items if item.state == "active"), items[0])
-                return details_of(view.reach, item)
+                details = details_of(view.reach, item)
+                details["notes"] += view.agreement_notes(item)
+                return details
 
         details = await run_in_thread(read)
         if details["kind"] == "study" and "options" in details["terms"]:
@@ -161,16 +185,19 @@ class Permits:
                 return replace(outcome, notes=(*outcome.notes, _STILL_SHOWN))
         return outcome
 
-    async def confirm(self, permit: str, *, comment: str = "") -> Outcome:
+    async def confirm(self, permit: str, *, outside_agreement: bool = False, comment: str = "") -> Outcome:
         """Accept a member's new keys, or consent that only the ledger shows, after confirmation.
 
         It also lifts the stop of a member, or a bar on automatic grants. With `[approvals] people = 2`, it takes effect
         after `approvals.confirm` by a second person. `comment` goes to the audit trail.
 
+        A grant without an agreement needs `outside_agreement` if you have signed one on its data set with its
+        recipient. That also keeps such a grant that is already in force, so that the inbox no longer lists it.
+
         Raises:
             InvalidArgument: It doesn't wait for confirmation, or is a job or study, which must be approved again.
         """
-        prepared = await run_in_thread(lambda: self._prepare(permit))
+        prepared = await run_in_thread(lambda: self._prepare(permit, outside_agreement=outside_agreement))
         _require_role(prepared.permit.name)
         if prepared.permit.name.kind is Kind.OFFER:
             for warning in await sandbox_warnings(self._session):
@@ -198,7 +225,7 @@ class Permits:
                     failure = f"cannot tell what waits for confirmation: {error}"
             yield _View(self._folder, shown, policy_of(self._session.settings), claims or [], failure)
 
-    def _prepare(self, prefix: str) -> Confirmation:
+    def _prepare(self, prefix: str, *, outside_agreement: bool) -> Confirmation:
         with self._view() as view:
             item = view.find(prefix)[0]
             name = item.permit.name
@@ -228,6 +255,12 @@ class Permits:
             permit = next((claim for claim in view.claims if claim.name == name), None)
             if permit is None and name.kind is Kind.AUTOMATIC and item.state == "stopped":
                 permit = item.permit
+            if name.kind is Kind.GRANT and (permit is not None or item.state == "active"):
+                grant = permit or item.permit
+                if exceptions := tuple(AgreementLimit(view.shown).exceptions(grant)):
+                    exception_warnings(view.shown, grant.data[0], grant.orgs[0], outside_agreement=outside_agreement)
+                    if permit is None:
+                        return prepare(view.reach, grant, exceptions, view.claims)
             if permit is None:
                 raise InvalidArgument(
                     Message.of(
@@ -262,7 +295,9 @@ class Permits:
 
 def confirm_as_second(session: Session, permit: str) -> Outcome:
     """Repeat a first approver's confirmation. The sign-off refuses it if its content has changed. Blocks."""
-    return Permits(session)._prepare(permit).store(Folder(session.folder), session.settings.approvals.people)
+    # If the first approval made no exception, it is another decision.
+    prepared = Permits(session)._prepare(permit, outside_agreement=True)
+    return prepared.store(Folder(session.folder), session.settings.approvals.people)
 
 
 def _require_role(name: Name) -> None:

@@ -12,7 +12,9 @@ from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import GrantReview, Request
 from node.app.authoring.files.checks.data import request_problems
+from node.app.folder.settings import Folder
 from node.app.text.grant_text import terms_rows
+from node.base.locks import waiting_for_lock
 from node.base.messages import Message
 from node.base.types import Digest
 from node.edge.rpc import DaemonUnreachable, Outcome, topics
@@ -104,7 +106,10 @@ class Requests:
         warnings = await run_in_thread(lambda: request_warnings(session, call))
         session.confirm(Question(rows, notes=tuple(warnings), parties=(data.partition("/")[0],)))
         method = "request-several" if isinstance(call, access.AskSeveral) else "request"
-        return await session.submit("access", method, call)
+        # Another command may have made the same request meanwhile.
+        async with waiting_for_lock(Folder(session.folder).requests_lock):
+            earlier = await run_in_thread(lambda: earlier_request(session, call))
+            return earlier or await session.submit("access", method, call)
 
     async def review(
         self,
@@ -147,7 +152,8 @@ class Requests:
             until: The last day, in UTC, or the time at which the grant ends.
             beneficiaries: The only members, besides the owner and the requester, whose jobs, studies and tasks the
                 rows may serve. Name the requester to allow no others.
-            outside_agreement: Bind the grant to no agreement, so that no agreement limits or ends it.
+            outside_agreement: Bind the grant to no agreement, so that no agreement limits or ends it. Once you have
+                signed an agreement on the data set with the requester, a grant that none in force covers needs this.
             comment: Goes to this member's audit trail.
 
         Raises:
@@ -172,6 +178,8 @@ class Requests:
             ("effect", review["effect"]),
             warnings=review["warnings"],
         )
+        # An agreement may have been signed while the question was open.
+        await run_in_thread(lambda: review_grant(session, details, options))
         method = "grant-terms" if isinstance(call, access.GrantOnTerms) else "grant"
         with commenting(comment):
             outcome = await session.submit("access", method, call)

@@ -9,7 +9,7 @@ from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
-from node.api.oversight.stopping import former_holder_notes, take_back
+from node.api.oversight.stopping import former_holder_notes, shown_to, take_back
 from node.api.privacy import note_withheld_key
 from node.api.requests import BARS_AUTOMATIC
 from node.api.reviews.data import warn_of_source_purposes
@@ -39,14 +39,31 @@ class Sharing:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    async def authorize(self, name: str, to: str) -> Outcome:
-        """Let the organisation `to` fetch one of this member's data sets for any use, without a request."""
-        call = Authorize(self._session.full_name(name), parse_org(to))
-        await warn_of_source_purposes(self._session, call.data, ["any purpose"])
+    async def authorize(self, name: str, to: str, *, outside_agreement: bool = False) -> Outcome:
+        """Let the organisation `to` fetch one of this member's data sets for any use, without a request.
+
+        No agreement limits or ends an authorization. So it needs `outside_agreement` once you have signed an
+        agreement on the data set with `to`.
+        """
+        # Imported lazily: the small client has no ledger.
+        from node.api.reviews.grant import exception_warnings
+
+        session = self._session
+        call = Authorize(session.full_name(name), parse_org(to))
+
+        def warnings() -> list[str]:
+            with shown_to(session) as shown:
+                return exception_warnings(shown, call.data, call.recipient, outside_agreement=outside_agreement)
+
+        await warn_of_source_purposes(session, call.data, ["any purpose"])
+        # The ledger's file may be empty until the daemon answers.
+        await session.client.query(topics.MEMBERSHIP)
         effect = f"This shares the raw data: {to} can fetch all versions, including later ones, for any use."
         rows = (("data", call.data), ("authorised organisation", call.recipient), ("effect", effect))
-        self._session.confirm(Question(rows, parties=(call.recipient,)))
-        outcome = await self._session.submit("sharing", "authorize", call)
+        session.confirm(Question(rows, notes=tuple(await run_in_thread(warnings)), parties=(call.recipient,)))
+        # An agreement may have been signed while the question was open.
+        await run_in_thread(warnings)
+        outcome = await session.submit("sharing", "authorize", call)
         await note_withheld_key(self._session, call.data, call.recipient)
         return outcome
 
@@ -62,10 +79,12 @@ class Sharing:
     async def record(self, name: str, file: Path | str, to: str) -> Outcome:
         """Record on the ledger that a file of a data set was given to `to` outside Lepton.
 
-        Only a salted hash of the file is published. Raises `NotAccepted` unless the recipient is authorized.
+        Only a salted hash of the file is published. Raises `NotAccepted` unless the recipient is authorized, and
+        `InvalidArgument` unless the file is an exact copy of a version in the vault, or of what that was added from.
         """
         session = self._session
         data, recipient = session.full_name(name), parse_org(to)
+        await _require_copy(session, data, Path(file))
         session.confirm(
             Question(
                 (
@@ -204,6 +223,36 @@ async def _note_newer_version(session: Session, arrival: Arrival) -> None:
                 operation=arrival["operation"] or "download",
             )
         )
+
+
+async def _require_copy(session: Session, data: str, file: Path) -> None:
+    # Imported lazily: the small client has no vault.
+    from node.app.consent.datasets.copies import identity_of
+    from node.app.consent.datasets.exclusions import versions_among
+    from node.app.folder.vaults import stored_records
+
+    vault = await session.vault()
+
+    def is_copy() -> bool:
+        identity = identity_of(file)
+        versions = stored_records(Folder(session.folder), session.settings.org_id, data)
+        if any(versions_among(vault, versions, [identity])):
+            return True
+        return bool(versions) and identity in vault.originals.of_data_set(versions[0].name)
+
+    try:
+        if await run_in_thread(is_copy):
+            return
+    except OSError as error:
+        raise InvalidArgument(f"cannot read {file}: {error.strerror}") from error
+    raise InvalidArgument(
+        Message.of(
+            "{file} is not a copy of any version of {data} in your vault, so nothing was recorded. Name the file that "
+            "you added or extracted, or add this one first: {lepton data add}",
+            file=file,
+            data=data,
+        )
+    )
 
 
 def _commit(root: Path, file: Path, name: str) -> Digest:

@@ -1,12 +1,17 @@
 """File locks between processes on this machine."""
 
+import asyncio
 import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 from node.base.extras import optional_imports
 
 with optional_imports("fcntl"):
     import fcntl
+
+POLL_S = 0.05
 
 
 def take_lock(path: Path) -> int:
@@ -22,3 +27,18 @@ def take_lock(path: Path) -> int:
         os.close(descriptor)
         raise
     return descriptor
+
+
+@asynccontextmanager
+async def waiting_for_lock(path: Path) -> AsyncIterator[None]:
+    """Hold a file's lock, once no other process or task has it. Raises `OSError`."""
+    while True:
+        try:
+            descriptor = take_lock(path)
+            break
+        except BlockingIOError:
+            await asyncio.sleep(POLL_S)
+    try:
+        yield
+    finally:
+        os.close(descriptor)

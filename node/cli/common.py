@@ -25,6 +25,13 @@ from node.edge.rpc import AWAITS_SECOND, PENDING
 
 T = TypeVar("T")
 
+OutsideAgreement = Annotated[
+    bool,
+    typer.Option(
+        "--outside-agreement",
+        help="Give this access outside your agreements with the recipient, so that they neither limit nor end it.",
+    ),
+]
 Comment = Annotated[
     str, typer.Option(help="A comment for your audit trail and the second approver. Other members never see it.")
 ]

@@ -13,7 +13,7 @@ from node.app.consent.datasets.outdated import derivations_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
 from node.base.threads import run_in_thread
-from node.base.types import OrgId
+from node.base.types import OrgId, data_owner
 from node.edge.rpc.data_shapes import GrantReview
 from node.edge.rpc.inbox_shapes import ids_of
 from node.ledger.contracts.access import ROW_OPERATIONS
@@ -96,8 +96,10 @@ async def request(member: Member, request: Request) -> PageData:
 async def agreement(member: Member, request: Request) -> PageData:
     """The page `/agreements/ID`."""
     terms, status = await asyncio.gather(member.agreements.get(request.path_params["agreement"]), member.status())
+    has_own_data = any(data_owner(data) == status["org"] for data in terms["data"])
     facts = {
         "agreement": terms,
+        "may_grant": has_own_data and bool(terms["recipients"]) and not terms["withdrawn"],
         "org": status["org"],
         "readers": await _readers(request, terms["parties"]),
         "people": await people(member, request, terms["id"], terms["drafter"]),
@@ -107,8 +109,10 @@ async def agreement(member: Member, request: Request) -> PageData:
 
 async def agreement_draft(member: Member, request: Request) -> PageData:
     """The page `/agreements/new`."""
+    org = (await member.status())["org"]
     facts = {
-        "orgs": await _other_members(member, (await member.status())["org"]),
+        "org": org,
+        "orgs": await _other_members(member, org),
         "data_sets": await member.data.list(),
         "operations": OPERATIONS,
         "salt": new_salt(),

@@ -174,12 +174,13 @@ async def test_people_see_whether_an_agreements_limits_apply(tmp_path):
         terms = replace(net.terms(), scope=agreements.Scope((agreements.DataVersions(DATA, (2,)),)))
         await signed(net, terms)
         permits = []
-        for purpose in (PURPOSE, PURPOSE.upper()):
+        for purpose, is_outside in ((PURPOSE, False), (PURPOSE.upper(), True)):
             grant = await settled(net, north.requests.ask(DATA, purpose=purpose, operation="download"))
-            await settled(net, west.requests.grant(grant.hex()))
+            await settled(net, west.requests.grant(grant.hex(), outside_agreement=is_outside))
             permits.append(await west.permits.show(grant.hex()))
 
-    warned = [any(has_code(note, "agreement-not-applied") for note in question.notes) for question in net.questions]
+    codes = ("request-outside-agreement", "outside-agreement")
+    warned = [any(has_code(note, code) for note in question.notes for code in codes) for question in net.questions]
     assert warned == [False, False, True, True]
     assert [(permit["terms"]["versions"], permit["expires_ms"]) for permit in permits] == [
         ("only version 2", terms.expires_ms),
@@ -212,11 +213,9 @@ async def test_ledger_cannot_widen_operations_or_an_agreements_versions(tmp_path
         await net.forger.change(f"agreements/agreement/{agreement.hex()}", agreements.Agreement, terms=net.terms())
         assert [await net.refusal(grant, version=number) for number in (1, 2)] == [OTHER_VERSION, None]
 
-        with pytest.raises(InvalidArgument, match="request the operations separately"):
-            await north.requests.ask(DATA, purpose=PURPOSE, operation=["download", "evaluate"])
         padded = access.AskSeveral(DATA, PURPOSE, Operation.DOWNLOAD, None, "", (Operation.EVALUATE,))
         request = await say(net.cluster, "north", "access", "request-several", padded)
-        with pytest.raises(InvalidArgument, match="grant outside the agreement"):
+        with pytest.raises(InvalidArgument, match="covers only requests for download"):
             await west.requests.grant(request.hex())
 
 
@@ -244,7 +243,7 @@ async def test_ledger_cannot_put_other_rows_in_the_place_of_a_granted_version(tm
 
 
 async def test_further_operation_does_not_free_a_rules_grant_from_its_agreement(tmp_path):
-    async with network(tmp_path) as (net, west, north):
+    async with network(tmp_path, protocol=6) as (net, _, _):
         await signed(net, replace(net.terms(), scope=agreements.Scope((agreements.DataVersions(DATA, (1,)),))))
         await net.decide("rules", "deploy", rules.Deploy(rule_set("true")))
         padded = access.AskSeveral(DATA, PURPOSE, Operation.DOWNLOAD, None, "", (Operation.EVALUATE,))
@@ -252,13 +251,6 @@ async def test_further_operation_does_not_free_a_rules_grant_from_its_agreement(
         grant = await say(net.cluster, "north", "access", "request-several", padded)
 
         assert await net.refusal(grant, version=2) == Refusal.NO_PERMIT.value
-
-        await signed(net, replace(net.terms(), purposes=("scoring",), operations=(Operation.TRAIN,)))
-        for purpose, operations in (("scoring", ["download"]), ("other", ["download", "train"])):
-            grant = await settled(net, north.requests.ask(DATA, purpose=purpose, operation="download"))
-            assert await net.refusal(grant, version=2) is None
-            for member in (west, north):
-                assert (await member.requests.get(grant.hex()))["terms"]["operations"] == operations
 
 
 async def test_removed_data_cannot_be_requested_or_granted(tmp_path):

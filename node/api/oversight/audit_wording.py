@@ -47,6 +47,8 @@ def grant_limits(terms: dict[str, Any]) -> list[str]:
     limits = []
     if terms["versions"] is not None:
         limits.append(versions_text(terms["versions"]))
+    if "columns" in terms:
+        limits.append(f"only the columns {', '.join(terms['columns'])}")
     if terms["is_by_rule"]:
         limits.append("only versions that the owner's rule allows")
     if terms["ends_ms"] is not None:

@@ -16,11 +16,13 @@ from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
 from node.app.folder.settings import Folder
+from node.app.text.grant_text import OUTSIDE_AGREEMENT
 from node.app.text.timestamps import iso
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.messages import Message, edited
 from node.core.permits import Entry, Journal, Kind, Permit, Release
+from node.core.permits.slots import OutsideSlot
 from node.edge.rpc import Outcome
 from node.edge.rpc.actor import caller
 
@@ -105,6 +107,8 @@ def prepare(reach: Reach, permit: Permit, entries: tuple[Entry, ...], claims: Se
         rows.append(("last accepted", f"organisation key {keys['organisation key']}, sequence {keys['sequence']}"))
     if (stop := stop_of(journal, permit.name)) is not None:
         rows.append(("WARNING", f"This undoes the stop of {iso(stop.time_ms)} ({one_line(stop.reason)})."))
+    if any(isinstance(entry, Release) and OutsideSlot.parse(entry.slot) for entry in entries):
+        rows.append(("exception", OUTSIDE_AGREEMENT))
     notes = tuple(edited(note, one_line) for note in consequences(journal, permit, claims))
     rows += [("effect", note) for note in notes]
     rows.append(("before you confirm", _ADVICE.get(permit.name.kind, _OTHER_ADVICE)))

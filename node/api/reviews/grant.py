@@ -7,15 +7,15 @@ from dataclasses import dataclass, replace
 from node.api.arguments import parse_operation, parse_org, parse_until
 from node.api.datasets.availability import is_removed
 from node.api.errors import InvalidArgument
-from node.api.oversight.permit_text import one_line
 from node.api.oversight.stopping import shown_to
 from node.api.session import Session
+from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.grant_terms import requested_terms
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.unpublished_terms import needs_terms, why_not_grantable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
-from node.app.text.grant_text import grant_effect, terms_document
+from node.app.text.grant_text import OUTSIDE_AGREEMENT, grant_effect, terms_document
 from node.app.text.timestamps import iso
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
@@ -23,7 +23,8 @@ from node.edge.rpc import Outcome
 from node.edge.rpc.data_shapes import GrantReview, Request, ReviewedVersion
 from node.ledger import protocol
 from node.ledger.contracts import access, sharing
-from node.ledger.contracts.access.validation import agreements_in_force, covering_agreement, same_requests
+from node.ledger.contracts.access.permissions import refusal_of_agreement
+from node.ledger.contracts.access.validation import covering_agreement, same_requests
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
@@ -50,10 +51,6 @@ def bound_request(session: Session, call: access.Ask) -> access.Ask:
         if call.agreement is not None:
             return call
         agreement = covering_agreement(state, shown.org, call.data, call.purpose, call.operations, time_ms=_now(state))
-        if agreement is None:
-            advice = "request the operations separately"
-            _require_uncovered(state, (shown.org, call.data, call.purpose), call.operations, advice)
-            return _without_covered_training(state, shown.org, call)
     return replace(call, agreement=agreement)
 
 
@@ -62,7 +59,32 @@ def request_warnings(session: Session, call: access.Ask) -> list[str]:
     if call.agreement is not None:
         return []
     with shown_to(session) as shown:
-        return _unapplied_agreements(shown.state, shown.org, call.data)
+        reason = AgreementLimit(shown).explanation(call.data, shown.org, _now(shown.state))
+    if reason is None:
+        return []
+    return [
+        Message.warning(
+            "request-outside-agreement",
+            "{reason} Otherwise, no rule can grant this request, but a person at the owner can make an exception.",
+            reason=reason,
+        )
+    ]
+
+
+def exception_warnings(shown: Shown, data: str, org: OrgId, *, outside_agreement: bool) -> list[str]:
+    """For a person's grant without an agreement. Raises `InvalidArgument` if that needs an exception, and has none."""
+    reason = AgreementLimit(shown).explanation(data, org, _now(shown.state))
+    if reason is None:
+        return []
+    if outside_agreement:
+        return [OUTSIDE_AGREEMENT]
+    raise InvalidArgument(
+        Message.error(
+            "exception-needed",
+            "{reason} To grant without any agreement's limits and end, pass {--outside-agreement}",
+            reason=reason,
+        )
+    )
 
 
 def earlier_request(session: Session, call: access.Ask) -> Outcome | None:
@@ -71,7 +93,7 @@ def earlier_request(session: Session, call: access.Ask) -> Outcome | None:
         state = shown.state
         if access.store.is_removed(view(state, access.NAME), call.data):
             return None
-        if access.permissions.refusal_of_agreement(state, call.agreement, time_ms=_now(state)):
+        if refusal_of_agreement(state, call.agreement, time_ms=_now(state)):
             return None
         waiting = same_requests(state, shown.org, call, access.State.WAITING)
         granted = same_requests(state, shown.org, call, access.State.GRANTED)
@@ -95,6 +117,10 @@ def review_grant(session: Session, request: Request, options: GrantOptions) -> t
         if is_removed(session, basis.data):
             raise InvalidArgument(f"you have removed {basis.data}; add a version first, or refuse the request")
         terms = _chosen_terms(state, basis, options)
+        warnings: list[str] = []
+        if terms.agreement is None:
+            outside = options.outside_agreement
+            warnings = exception_warnings(shown, basis.data, basis.recipient, outside_agreement=outside)
         call = access.Grant(basis.id)
         if options.outside_agreement or terms != access.unlimited_terms(basis) or len(request["operations"]) > 1:
             call = access.GrantOnTerms(basis.id, terms)
@@ -103,9 +129,6 @@ def review_grant(session: Session, request: Request, options: GrantOptions) -> t
         if (agreement := access.agreement_terms(state, terms.agreement)) is not None:
             terms = terms.within(agreement, basis.data)
         versions = _stored_versions(session, state, basis.data, terms)
-        warnings: list[str] = []
-        if terms.agreement is None and not options.outside_agreement:
-            warnings = _unapplied_agreements(state, basis.recipient, basis.data)
     if missing := set(options.versions).difference(version["version"] for version in versions):
         raise InvalidArgument(f"version {min(missing)} of {basis.data} is not in your vault; choose another")
     document = terms_document(terms)
@@ -124,14 +147,13 @@ def _chosen_terms(state: Readable, basis: access.Basis, options: GrantOptions) -
         terms = replace(terms, operations=parse_operations(options.operations))
     if options.outside_agreement:
         terms = replace(terms, agreement=None)
-    elif terms.agreement is None:
-        # An agreement may cover the granted operations, although the requester has asked for more.
+    elif terms.agreement is None or refusal_of_agreement(state, terms.agreement, time_ms=_now(state)):
+        # The owner may grant less than was requested, and a new agreement may have replaced the request's.
         use = (basis.recipient, basis.data, basis.purpose)
         terms = replace(terms, agreement=covering_agreement(state, *use, terms.operations, time_ms=_now(state)))
-        if terms.agreement is None:
-            _require_uncovered(state, use, terms.operations, "grant fewer operations, or grant outside the agreement")
     if not options.operations and protocol.in_force(state) >= access.TERMS_SINCE:
-        terms = _with_training(state, basis, terms)
+        agreement = access.agreement_terms(state, terms.agreement)
+        terms = replace(terms, operations=access.grantable(terms.operations, agreement))
     if options.versions:
         terms = replace(terms, versions=_parse_versions(options.versions))
     if options.until:
@@ -140,56 +162,6 @@ def _chosen_terms(state: Readable, basis: access.Basis, options: GrantOptions) -
         named = map(parse_org, _listed(options.beneficiaries))
         terms = replace(terms, beneficiaries=tuple(sorted({access.owner_of(basis), basis.recipient, *named})))
     return terms
-
-
-def _with_training(state: Readable, basis: access.Basis, terms: access.GrantTerms) -> access.GrantTerms:
-    """A download includes training, unless that would escape an agreement."""
-    use = (basis.recipient, basis.data, basis.purpose)
-    if terms.agreement is None and covering_agreement(state, *use, [Operation.TRAIN], time_ms=_now(state)):
-        return terms
-    agreement = access.agreement_terms(state, terms.agreement)
-    return replace(terms, operations=access.grantable(terms.operations, agreement))
-
-
-def _without_covered_training(state: Readable, org: OrgId, call: access.Ask) -> access.Ask:
-    """Keep a rule from adding training to an unbound download, if that would escape an agreement."""
-    if call.operation is not Operation.DOWNLOAD or protocol.in_force(state) < access.TERMS_SINCE:
-        return call
-    if covering_agreement(state, org, call.data, call.purpose, [Operation.TRAIN], time_ms=_now(state)) is None:
-        return call
-    widest, *also = call.operations
-    return access.AskSeveral(call.data, call.purpose, widest, None, call.words, tuple(also), is_exact=True)
-
-
-def _require_uncovered(
-    state: Readable, use: tuple[OrgId, str, str], operations: Sequence[Operation], advice: str
-) -> None:
-    """Adding an operation must not free another from its agreement. `use` has the member, data set and purpose."""
-    for operation in operations:
-        if agreement := covering_agreement(state, *use, [operation], time_ms=_now(state)):
-            raise InvalidArgument(
-                f"agreement {agreement.hex()[:8]} covers {operation.name.lower()}, but not all of these operations; "
-                f"{advice}"
-            )
-
-
-def _unapplied_agreements(state: Readable, org: OrgId, data: str) -> list[str]:
-    """For a request that no agreement covers, a warning about each one that names its member and data set."""
-    return [
-        Message.warning(
-            "agreement-not-applied",
-            "Agreement {id} ({title}) names {org} and {data}, but does not cover this request, so neither its limits "
-            "nor its end apply. It covers only {operations}, for purposes that are spelled exactly so: {purposes}.",
-            id=id_.hex()[:8],
-            title=one_line(terms.title),
-            org=org,
-            data=data,
-            operations=", ".join(access.operation_names(terms.operations)),
-            purposes=", ".join(map(repr, terms.purposes)),
-        )
-        for id_, terms in agreements_in_force(state, time_ms=_now(state))
-        if org in terms.parties and data in terms.data
-    ]
 
 
 def _parse_versions(versions: Sequence[int]) -> tuple[int, ...]:
@@ -220,7 +192,7 @@ def _is_granted_in_full(shown: Shown, id_: Digest, call: access.Ask) -> bool:
     if basis is None or newest is None or access.grant_refusal(shown.state, id_, time_ms=_now(shown.state)):
         return False
     terms = shown.grant_terms(basis)
-    if terms.ends_ms is not None or terms.beneficiaries is not None:
+    if terms.ends_ms is not None or terms.beneficiaries is not None or access.unlisted_columns(terms, newest):
         # The requester may be asking for an extension.
         return False
     has_newest = terms.covers(newest.number) and not terms.needs_ruling(newest.number)

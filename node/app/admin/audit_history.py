@@ -15,7 +15,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
 
 _DECISIONS: Final = {
-    "access": ("grant", "grant-terms", "refuse", "revoke"),
+    "access": ("grant", "grant-terms", "grant-agreed", "refuse", "revoke"),
     "sharing": ("register", "authorize", "unauthorize"),
     "studies": ("approve", "refuse", "withdraw"),
     "training": ("approve", "approve-secure", "approve-signed", "refuse", "leave"),

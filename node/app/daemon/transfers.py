@@ -126,6 +126,7 @@ class Transfers:
         fetchable = self._fetchable(data)
         if not fetchable:
             pending_id = self._pending_request(data)
+            self._require_signed(data)
             if valid and pending_id is None:
                 raise _not_fetchable(data, self._terms(valid[0]))
             raise OperatorRefusal(
@@ -151,7 +152,17 @@ class Transfers:
             )
         time_ms = now_ms(self._state)
         expected = [basis for basis in covering if latest_covered(self._state, basis, number, time_ms) == number]
+        version = sharing.version(view(self._state, sharing.NAME), data, number)
+        if version is not None:
+            expected = [basis for basis in expected if not access.unlisted_columns(self._terms(basis), version)]
         return max(expected or covering, key=lambda basis: _preference(self._terms(basis), number))
+
+    def _require_signed(self, data: str) -> None:
+        """Raise `OperatorRefusal` if a grant for the data set waits for a signature."""
+        for id_ in own_requests(self._state, self._org, data, State.GRANTED):
+            refusal = access.grant_refusal(self._state, id_, time_ms=now_ms(self._state))
+            if refusal is not None and refusal.code == "agreement-not-signed":
+                raise OperatorRefusal(f"cannot fetch {data} yet. {refusal.reason}")
 
     def _newest_covered(self, data: str, basis: bytes, newest: int) -> int:
         """The version to fetch by default."""

@@ -136,6 +136,7 @@ def _terms(terms: access.GrantTerms) -> dict[str, Any]:
         "ends_ms": terms.ends_ms,
         "beneficiaries": None if terms.beneficiaries is None else list(terms.beneficiaries),
         "is_by_rule": terms.ruled is not None,
+        **({"columns": list(terms.columns)} if terms.columns else {}),
     }
 
 
@@ -144,6 +145,7 @@ def _scope(scope: agreements.Scope) -> dict[str, Any]:
         "versions": {limit.data: list(limit.numbers) for limit in scope.versions},
         "other_beneficiaries": list(scope.others),
         "document": (scope.document or b"").hex(),
+        **({"recipients": list(scope.recipients)} if scope.recipients else {}),
     }
 
 

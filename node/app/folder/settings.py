@@ -414,6 +414,7 @@ class Folder:
     last_backup = _FolderPath("last-backup")
     drill = _FolderPath("drill.toml")
     lock = _FolderPath("daemon.lock")
+    requests_lock = _FolderPath("requests.lock")
     web = _FolderPath("web.json")
     web_users = _FolderPath("web-users")
     withdrawals = _FolderPath("withdrawals")

@@ -61,7 +61,12 @@ ROWS: Final = (
         "permits.confirm",
         APPROVER,
         "records",
-        Method("Accept new keys, or consent that only the ledger shows.", "Outcome", {"permit": Id}, {"comment": Text}),
+        Method(
+            "Accept new keys, or consent that only the ledger shows.",
+            "Outcome",
+            {"permit": Id},
+            {"outside_agreement": bool, "comment": Text},
+        ),
         has_form=True,
         commands=("permit confirm",),
     ),

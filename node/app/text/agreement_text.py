@@ -1,4 +1,4 @@
-"""Describes an agreement's versions, beneficiaries and document, alike in prompts, reviews and permits."""
+"""Describes an agreement's recipients, versions, beneficiaries and document, alike in prompts, reviews and permits."""
 
 from collections.abc import Mapping, Sequence
 
@@ -14,11 +14,16 @@ def limited_versions(terms: Terms) -> dict[str, list[int]]:
 
 def scope_rows_of(terms: Terms) -> Rows:
     """`scope_rows` for the ledger's record."""
-    return scope_rows(terms.data, limited_versions(terms), terms.beneficiaries or (), (terms.document or b"").hex())
+    document = (terms.document or b"").hex()
+    return scope_rows(terms.data, limited_versions(terms), terms.beneficiaries or (), document, terms.recipients or ())
 
 
 def scope_rows(
-    data: Sequence[str], versions: Mapping[str, Sequence[int]], beneficiaries: Sequence[str], document: str
+    data: Sequence[str],
+    versions: Mapping[str, Sequence[int]],
+    beneficiaries: Sequence[str],
+    document: str,
+    recipients: Sequence[str],
 ) -> Rows:
     """Labels and texts. An agreement without `beneficiaries` doesn't limit them."""
     covered = _versions_text(())
@@ -28,6 +33,8 @@ def scope_rows(
     if beneficiaries:
         served = f"only jobs, studies and tasks among {', '.join(beneficiaries)}"
     rows = [("versions", covered), ("beneficiaries", served)]
+    if recipients:
+        rows.insert(0, ("recipients", f"only {', '.join(recipients)}"))
     if document:
         rows.append(("document", f"salted digest {document}"))
     return tuple(rows)

@@ -3,8 +3,13 @@
 from collections.abc import Sequence
 
 from node.app.text.timestamps import until_text
+from node.base.messages import Message
 from node.edge.rpc.data_shapes import GrantTerms
 from node.ledger.contracts import access
+
+OUTSIDE_AGREEMENT = Message.warning(
+    "outside-agreement", "This is outside your agreements with the recipient, so they neither limit nor end it."
+)
 
 
 def terms_document(terms: access.GrantTerms) -> GrantTerms:
@@ -16,6 +21,7 @@ def terms_document(terms: access.GrantTerms) -> GrantTerms:
         "beneficiaries": None if terms.beneficiaries is None else list(terms.beneficiaries),
         "agreement": None if terms.agreement is None else terms.agreement.hex(),
         "ruled": None if terms.ruled is None else list(terms.ruled),
+        "columns": None if terms.columns is None else list(terms.columns),
     }
 
 
@@ -47,6 +53,12 @@ def grant_effect(recipient: str, terms: GrantTerms) -> str:
 
 def versions_text(terms: GrantTerms) -> str:
     """Such as `only version 2`."""
+    if columns := terms.get("columns"):
+        return f"{_numbers_text(terms)}, if they have only these columns: {', '.join(columns)}"
+    return _numbers_text(terms)
+
+
+def _numbers_text(terms: GrantTerms) -> str:
     limit = terms["versions"]
     if terms["ruled"] is None:
         return "all versions, including later ones" if limit is None else f"only {_numbered(limit)}"

@@ -53,13 +53,14 @@ def versioned(name: str, original: int | None = 1) -> Callable[[type[T]], type[T
     """Class decorator: `name` is a later field, such as a version, whose `original` value isn't encoded.
 
     So earlier records keep their encoding. Any other value is encoded first, after `VERSION_MARK`. The class's first
-    field must be a string, whose length cannot begin with that byte.
+    field must be a string or a sequence, whose length cannot begin with that byte.
     """
 
     def register(cls: type[T]) -> type[T]:
         _VERSION_FIELDS[cls] = name
         _ORIGINALS[cls] = original
-        assert next(iter(typing.get_type_hints(cls).values())) is str, "the version mark would be ambiguous"
+        first = next(iter(typing.get_type_hints(cls).values()))
+        assert first is str or typing.get_args(first)[1:] == (...,), "the version mark would be ambiguous"
         return cls
 
     return register

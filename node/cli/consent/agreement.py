@@ -63,6 +63,10 @@ def draft(
             "By default, all versions are covered, including future ones."
         ),
     ] = None,
+    recipient: Annotated[
+        list[str] | None,
+        typer.Option(help="Give access only to this party. May be repeated. By default, every party can request it."),
+    ] = None,
     beneficiary: Annotated[
         list[str] | None,
         typer.Option(help="A member besides the parties whose work the rows may serve. May be repeated."),
@@ -78,7 +82,7 @@ def draft(
     """Draft an agreement and sign it.
 
     It takes effect once all other parties have signed. Its rows serve only jobs, studies and tasks among the parties
-    and the beneficiaries.
+    and the beneficiaries. From now on, the other parties get your data sets in it only under an agreement in force.
 
     Example: lepton agreement draft --title "Heart study" --party budapest --data patients --purpose
     "heart research" --operation train --until 2027-01-31
@@ -100,6 +104,7 @@ def draft(
             until=until,
             conditions=text,
             versions=versions,
+            recipients=recipient or (),
             beneficiaries=beneficiary or (),
             document_sha256=sha256,
             salt=salt,
@@ -123,6 +128,14 @@ def sign(
     agreement: AgreementId,
     document: Document = None,
     salt: Salt = "",
+    grant: Annotated[
+        bool,
+        typer.Option(
+            "--grant",
+            help="Also grant your data sets to the agreement's recipients, so that they need no request. That covers "
+            "only the columns that the prompt lists. It also works after you have signed.",
+        ),
+    ] = False,
     comment: Comment = "",
     yes: Yes = False,
     json: Json = False,
@@ -130,16 +143,19 @@ def sign(
     """Sign an agreement to which you are a party.
 
     The terms are shown before you confirm. If they cite a document, you need that file and its salt from the drafter.
+    From now on, the other parties get your data sets in it only under an agreement in force.
 
     Example: lepton agreement sign 3f9a
     """
     sha256, salt = _read_document(document, salt)
     publish(
         context.obj,
-        lambda member: member.agreements.sign(agreement, comment=comment, document_sha256=sha256, salt=salt),
+        lambda member: member.agreements.sign(
+            agreement, grant=grant, comment=comment, document_sha256=sha256, salt=salt
+        ),
         yes=yes,
         json=json,
-        done=f"Signed agreement {agreement[:16]}.",
+        done=f"Signed agreement {agreement[:16]}" + (", and granted what it lists." if grant else "."),
     )
     if json:
         return

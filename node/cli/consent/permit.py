@@ -10,7 +10,7 @@ from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.app.text.timestamps import iso
 from node.base.messages import Message
 from node.cli.basics import Json, WithDerived, print_json, print_table, print_text, suggest
-from node.cli.common import Comment, call_member, publish
+from node.cli.common import Comment, OutsideAgreement, call_member, publish
 
 commands = typer.Typer(no_args_is_help=True, help="See who may use your data now, and stop or confirm it.")
 
@@ -89,6 +89,7 @@ def stop(
 def confirm(
     context: typer.Context,
     permit: PermitId,
+    outside_agreement: OutsideAgreement = False,
     comment: Comment = "",
     yes: Annotated[bool, typer.Option("--yes", help="Confirm without showing the terms and asking.")] = False,
     json: Json = False,
@@ -96,12 +97,19 @@ def confirm(
     """Accept a member's new keys, or consent in your name that only the ledger shows.
 
     Other members can forge both, so compare keys by phone, and consent with your own records. This command also lifts
-    the stop of a member, and the bar on automatic grants after a revocation.
+    the stop of a member, and the bar on automatic grants after a revocation. With --outside-agreement, it keeps a grant
+    that your inbox lists as outside your agreements.
 
     Example: lepton permit confirm 7c01
     """
     done = f"Confirmed permit {permit[:12]}."
-    publish(context.obj, lambda member: member.permits.confirm(permit, comment=comment), yes=yes, json=json, done=done)
+    publish(
+        context.obj,
+        lambda member: member.permits.confirm(permit, outside_agreement=outside_agreement, comment=comment),
+        yes=yes,
+        json=json,
+        done=done,
+    )
 
 
 def _print_permits(title: str, permits: Sequence[PermitSummary], *, with_state: bool = False) -> None:

@@ -10,7 +10,7 @@ import typer
 from node.api.shapes import DataGrant, GrantReview, ListedDataSet, Request
 from node.app.text.grant_text import grant_effect, terms_rows, versions_text
 from node.cli.basics import Json, WithDerived, Yes, console, print_json, print_table, print_text, suggest
-from node.cli.common import Comment, call_member, publish
+from node.cli.common import Comment, OutsideAgreement, call_member, publish
 from node.cli.daemon import print_truncation_hint
 
 NO_RECALL = "Members no longer serve the data under it. Data that was already received cannot be recalled."
@@ -104,9 +104,7 @@ def grant(
             "or name the requester to allow no others."
         ),
     ] = None,
-    outside_agreement: Annotated[
-        bool, typer.Option("--outside-agreement", help="Don't bind the grant to the agreement that covers the request.")
-    ] = False,
+    outside_agreement: OutsideAgreement = False,
     comment: Comment = "",
     yes: Yes = False,
     json: Json = False,
@@ -115,6 +113,7 @@ def grant(
 
     A grant for download or train lets the requester fetch the rows and their key. With any other operation, the rows
     stay with you. The grant ends with any agreement that covers the request, and has that agreement's limits.
+    Once you have signed an agreement on the data set with the requester, one in force must cover the grant.
 
     Example: lepton data grant 7c01 --version 2 --until 2099-06-30
     """
@@ -182,7 +181,14 @@ def cancel(context: typer.Context, request: RequestId, json: Json = False) -> No
     )
 
 
-def authorize(context: typer.Context, name: Name, to: Recipient, yes: Yes = False, json: Json = False) -> None:
+def authorize(
+    context: typer.Context,
+    name: Name,
+    to: Recipient,
+    outside_agreement: OutsideAgreement = False,
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
     """Give an organisation access without a request.
 
     It can then fetch the data set for any use.
@@ -191,7 +197,7 @@ def authorize(context: typer.Context, name: Name, to: Recipient, yes: Yes = Fals
     """
     publish(
         context.obj,
-        lambda member: member.sharing.authorize(name, to),
+        lambda member: member.sharing.authorize(name, to, outside_agreement=outside_agreement),
         yes=yes,
         json=json,
         done=f"Authorised {to} to fetch {name}.",
@@ -218,7 +224,7 @@ def unauthorize(
 def share(
     context: typer.Context,
     name: Name,
-    file: Annotated[Path, typer.Argument(help="The file that you are sharing.")],
+    file: Annotated[Path, typer.Argument(help="The file that you are sharing, which must be a copy of a version.")],
     to: Recipient,
     yes: Yes = False,
     json: Json = False,

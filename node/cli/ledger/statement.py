@@ -55,6 +55,7 @@ def _term_rows(statement: Entry) -> list[tuple[str, str]]:
         "data": "; ".join(f"{data} ({versions_text(terms['versions'][data])})" for data in terms["data"]),
         "purposes": "; ".join(terms["purposes"]),
         "operations": ", ".join(terms["operations"]),
+        "recipients": ", ".join(terms.get("recipients", ["all parties"])),
         "beneficiaries": ", ".join(terms["beneficiaries"] or ["any member"]),
         "until": until_text(terms["expires_ms"]),
         "conditions": terms["conditions"],

@@ -15,6 +15,8 @@ class GrantTerms(TypedDict):
     agreement: str | None
     ruled: list[int] | None
     """For a rule's grant, the versions that the rule has allowed. The owner runs it again for any other."""
+    columns: list[str] | None
+    """For a grant without a request: it covers only the versions that have no other columns."""
 
 
 class Request(TypedDict):
@@ -82,6 +84,8 @@ class Agreement(TypedDict):
     signed: list[dict[str, str]]
     missing: list[str]
     """The parties that have not signed."""
+    recipients: list[str]
+    """The only parties that can get access under it. Empty if all can."""
     data: list[str]
     purposes: list[str]
     operations: list[str]

@@ -23,7 +23,7 @@ from node.ledger.protocol import LATEST
 _STATISTICS = "statistics"
 _DECIDED = ("granted", "refused")
 REQUEST_CALLS = ("access.request", "access.request-several")
-_GRANT_CALLS = (*REQUEST_CALLS, "sharing.authorize")
+_GRANT_CALLS = (*REQUEST_CALLS, "access.grant-agreed", "sharing.authorize")
 _JOB_CALLS = ("training.propose", "training.propose-with-aggregation", "training.propose-with-early-start")
 """The proposals whose rows name their job, besides `propose-job`. Exported audits have none in the other rows."""
 
@@ -59,7 +59,7 @@ class Row:
     used: tuple["TrainingUse", ...] = ()
     """The data sets in an approval of a job."""
     terms: access.GrantTerms | None = None
-    """Those of `access.grant-terms`."""
+    """Those of `access.grant-terms` and `access.grant-agreed`."""
     scope: agreements.Scope | None = None
     """That of a drafted agreement."""
 
@@ -188,7 +188,7 @@ def _with_terms(row: Row, payload: Any) -> Row:
     match payload:
         case access.AskSeveral():
             return replace(row, operation=_operations(payload.operations))
-        case access.GrantOnTerms(granted=terms) if row.accepted:
+        case access.GrantOnTerms(granted=terms) | access.GrantAgreed(granted=terms) if row.accepted:
             return replace(row, terms=terms, operation=_operations(terms.operations), agreement=terms.agreement or b"")
         case agreements.Terms(scope=scope) if row.accepted:
             return replace(row, scope=scope)
@@ -276,6 +276,11 @@ def _request(uses_by_id: dict[bytes, Use], row: Row) -> None:
 
 def _authorize(uses_by_id: dict[bytes, Use], row: Row) -> None:
     uses_by_id[row.basis] = Use(row.basis, row.data[0], row.recipient, asked=row, decided=row)
+
+
+def _grant_agreed(uses_by_id: dict[bytes, Use], row: Row) -> None:
+    uses_by_id[row.basis] = Use(row.basis, row.data[0], row.recipient, row.purpose, asked=row)
+    _decide(uses_by_id, row)
 
 
 def _use_of(uses_by_id: dict[bytes, Use], row: Row) -> Use:
@@ -384,6 +389,7 @@ _HANDLERS = {
     **dict.fromkeys(REQUEST_CALLS, _request),
     "access.grant": _decide,
     "access.grant-terms": _decide,
+    "access.grant-agreed": _grant_agreed,
     "access.report-deletion": _delete,
     "access.refuse": _decide,
     "access.revoke": _end,

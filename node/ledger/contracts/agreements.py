@@ -4,14 +4,16 @@ An agreement names its parties, data sets, purposes, permitted operations, expir
 is in force from the last party's signature until it expires or any party withdraws, which ends it permanently.
 Every use of data under an agreement calls `why_not_in_force`. Agreements are public to all members.
 
-From protocol version 6, each new agreement has a `Scope`, which limits its versions and beneficiaries.
+From protocol version 6, each new agreement has a `Scope`, which limits its versions and beneficiaries. From
+version 7, it can name its recipients, and an owner's signature keeps its rules from granting anything outside it.
 
-==================  ============================================
+==================  =======================================================
 key                 value
-==================  ============================================
+==================  =======================================================
 ``agreement/<id>``  `Agreement`: terms, who signed, who withdrew
+``limited/<data>``  the parties of all agreements that its owner has signed
 ``listed/all/...``  ids, newest first: `Context.enlist`
-==================  ============================================
+==================  =======================================================
 
 Refusals: bad-terms, not-party, not-member, not-owner-party, unknown-agreement, already-signed, withdrawn, expired,
 bad-reason.
@@ -22,7 +24,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from node.base.codec import encode, versioned
+from node.base.codec import decode, encode, versioned
 from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts.contract import (
     BAD_PAYLOAD,
@@ -51,6 +53,7 @@ VERSIONS_MAX = 256
 """Maximum number of versions that an agreement lists, over all its data sets."""
 SCOPE_SINCE = 6
 """The protocol version from which `Terms` have a `Scope`. Earlier releases cannot decode one."""
+RECIPIENTS_SINCE = 7
 
 
 class Operation(enum.IntEnum):
@@ -73,9 +76,10 @@ class DataVersions:
     """Sorted, at least one. They need not be registered yet."""
 
 
+@versioned("recipients", original=None)
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """Which versions an agreement covers, whose work they may serve, and which document it cites."""
+    """Which versions an agreement covers, who gets them, whose work they may serve, and which document it cites."""
 
     versions: tuple[DataVersions, ...] = ()
     """Sorted by data set. All versions of the other data sets are covered."""
@@ -83,6 +87,8 @@ class Scope:
     """The beneficiaries that are not parties, sorted."""
     document: Digest | None = None
     """The salted digest of an outside document."""
+    recipients: tuple[OrgId, ...] | None = None
+    """The only parties that can get access under it, sorted; None if all can."""
 
 
 @versioned("scope", original=None)
@@ -112,6 +118,11 @@ class Terms:
         if self.scope is None:
             return None
         return tuple(sorted({*self.parties, *self.scope.others}))
+
+    @property
+    def recipients(self) -> tuple[OrgId, ...] | None:
+        """The only parties that can get access under it; None if it names none, so that all can."""
+        return None if self.scope is None else self.scope.recipients
 
     @property
     def document(self) -> Digest | None:
@@ -203,7 +214,15 @@ def why_not_in_force(record: Agreement, *, time_ms: int) -> Refusal | None:
     return None
 
 
+def is_limited(agreements: View, data: str, org: OrgId) -> bool:
+    """Whether the owner has signed any agreement on the data set with this member, since `RECIPIENTS_SINCE`."""
+    return org in _limited_parties(agreements, data)
+
+
 def _draft(context: Context, terms: Terms) -> None:
+    if terms.recipients is not None and context.protocol < RECIPIENTS_SINCE:
+        # The receipt of earlier releases, which cannot decode the call.
+        raise Rejected("bad-payload", BAD_PAYLOAD)
     conditions = _conditions(context, terms)
     if context.protocol >= SCOPE_SINCE:
         # A drafter must not lift the limit on beneficiaries by sending the earlier encoding.
@@ -218,6 +237,7 @@ def _draft(context: Context, terms: Terms) -> None:
             raise Rejected(code, reason)
     drafted = Agreement(terms, context.org, (Signed(context.org, context.time_ms),), None)
     context.store(_key(context.transaction), drafted)
+    _limit_own_data(context, terms)
     context.enlist("all", context.transaction.hex())
     _emit(context, "drafted", context.transaction, terms.title)
 
@@ -276,7 +296,13 @@ def _scope_conditions(context: Context, terms: Terms, scope: Scope) -> list[tupl
     limited = [limit.data for limit in scope.versions]
     lists = [limit.numbers for limit in scope.versions]
     are_numbers_valid = all(_is_sorted_set(numbers, 1, VERSIONS_MAX) and numbers[0] >= 1 for numbers in lists)
+    recipients = terms.parties if scope.recipients is None else scope.recipients
     return [
+        (
+            "bad-terms",
+            _is_sorted_set(recipients, 1, PARTIES_MAX) and set(recipients) <= set(terms.parties),
+            "The recipients must be parties, sorted and without duplicates.",
+        ),
         (
             "bad-terms",
             _is_sorted_set(limited, 0, DATA_MAX) and set(limited) <= set(terms.data),
@@ -314,6 +340,7 @@ def _sign(context: Context, call: Sign) -> None:
         raise Rejected("already-signed", "You have signed this agreement.")
     record = replace(record, signed=(*record.signed, Signed(context.org, context.time_ms)))
     context.store(_key(call.agreement), record)
+    _limit_own_data(context, record.terms)
     _emit(context, "signed", call.agreement, "")
     if not record.missing:
         _emit(context, "in-force", call.agreement, "")
@@ -325,6 +352,20 @@ def _withdraw(context: Context, call: Withdraw) -> None:
     ended = replace(record, withdrawn=Withdrawn(context.org, call.why, context.time_ms))
     context.store(_key(call.agreement), ended)
     _emit(context, "withdrawn", call.agreement, call.why)
+
+
+def _limit_own_data(context: Context, terms: Terms) -> None:
+    if context.protocol < RECIPIENTS_SINCE:
+        return
+    for data in terms.data:
+        if data_owner(data) == context.org:
+            parties = sorted({*_limited_parties(context, data), *terms.parties})
+            context.put(f"limited/{data}", encode(tuple(parties), tuple[OrgId, ...]))
+
+
+def _limited_parties(agreements: View, data: str) -> tuple[OrgId, ...]:
+    stored = agreements.get(f"limited/{data}")
+    return () if stored is None else decode(tuple[OrgId, ...], stored)
 
 
 def _load_as_party(context: Context, id_: Digest) -> Agreement:

@@ -1,15 +1,10 @@
 """What `lepton data requests` shows of what it read."""
 
-from pathlib import Path
 from typing import Any
 
 import pytest
-from typer.testing import CliRunner
 
-from node.app.folder.settings import Settings, write_settings
 from node.cli.datasets.access import show_requests
-from node.cli.main import lepton
-from node.edge.rpc import DaemonUnreachable
 
 REFUSED: dict[str, Any] = {
     "id": "7c01beef" * 8,
@@ -53,17 +48,3 @@ def test_a_request_that_waits_has_nothing_to_explain(capsys: pytest.CaptureFixtu
     show_requests([{**REFUSED, "state": "waiting", "why": "", "stands": False}])
 
     assert "7c01beef is" not in capsys.readouterr().out
-
-
-@pytest.mark.parametrize("name", ["rows", "ada/rows"])
-def test_a_data_set_is_shared_by_either_of_its_names(tmp_path: Path, name: str) -> None:
-    write_settings(tmp_path, Settings(org="ada", listen="127.0.0.1:7400"))
-    file = tmp_path / "rows.csv"
-    file.write_text("a\n1\n")
-
-    words = ["--dir", str(tmp_path), "data", "share", name, str(file), "--to", "bob", "--yes"]
-    done = CliRunner().invoke(lepton, words)
-
-    assert isinstance(done.exception, DaemonUnreachable), "all before it was done"
-    (salted,) = (tmp_path / "commitments").iterdir()
-    assert salted.name.startswith("rows-to-bob-")

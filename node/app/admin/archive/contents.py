@@ -19,7 +19,7 @@ JOURNAL: Final = _NAMES.permits.name
 _VOTING: Final = re.compile(r"\.?votes\.(log|begun).*|(ledger|permits)\.sqlite-.*", re.DOTALL)
 """Vote logs, and SQLite's side files. A retired chain has them too."""
 _OMITTED: Final = re.compile(
-    r"outputs|snapshots|operator\.sock|daemon\.lock|web\.json|permits\.backup|importing\.sqlite.*|damaged-\d+"
+    r"outputs|snapshots|operator\.sock|\w+\.lock|web\.json|permits\.backup|importing\.sqlite.*|damaged-\d+"
     r"|lost\+found|\.restoring"
 )
 _DRAFT: Final = re.compile(r"(\..+|[0-9a-f]{64})\.[0-9a-f]{12}")

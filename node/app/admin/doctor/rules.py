@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import RuleMistake, Snapshot
 from node.app.authoring.files.rules.mistakes import UNKNOWN_MEMBER, mistakes_in
-from node.app.consent.lifecycle.rule_preview import known_labels, known_members
+from node.app.consent.lifecycle.rule_preview import known_members, known_texts
 from node.base.types import Height, OrgId
 from node.ledger.contracts import rules
 from node.ledger.contracts.contract import view
@@ -22,8 +22,8 @@ def probe_rules(state: Readable, org: OrgId) -> Iterator[RuleMistake]:
         except rules.BrokenRules as broken:
             yield RuleMistake(broken.code, f"{title} refuses every request. {broken.reason}")
             continue
-        labels = known_labels(state, org, version.rules)
-        for number, mistake in mistakes_in(version.rules, known_members(state), labels):
+        known = known_texts(state, org, version.rules)
+        for number, mistake in mistakes_in(version.rules, known_members(state), known):
             where = f"{title}, rule {number}" if number else title
             yield RuleMistake(mistake.code, f"{where}: {mistake.words}")
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
 
+from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.grant_terms import permitted_terms, requested_terms, stated_terms
 from node.app.consent.entries.shown import RuleOptions, Shown
 from node.app.consent.entries.version_numbers import new_pins, pinned_version
@@ -19,7 +20,7 @@ from node.core.permits.slots import CountSlot
 from node.edge.vault import Version
 from node.ledger.contracts import access, agreements, rules, sharing
 from node.ledger.contracts.access.rule_decisions import agreement_facts
-from node.ledger.contracts.access.validation import covering_agreement, why_not_covered
+from node.ledger.contracts.access.validation import why_not_covered
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules.compiled import CACHED_MAX
 from node.ledger.contracts.rules.facts import VARIABLES
@@ -37,7 +38,7 @@ def granted_by_rule(shown: Shown, basis: access.Basis, latest: Version, now_ms: 
     registered = decode(RuleOptions, rule.options).data[rule.data.index(basis.data)]
     data = replace(registered, kind=latest.kind, label=latest.label, purpose=latest.purpose)
     asked = requested_terms(shown.state, basis, now_ms)
-    if _escapes_agreement(shown, basis, asked, now_ms):
+    if asked.agreement is None and AgreementLimit(shown).applies(basis.data, basis.recipient):
         return
     # The ledger adds training to a download if the rule allows that.
     claimed = access.widest_first((*asked.operations, *shown.grant_terms(basis).operations))
@@ -88,16 +89,17 @@ def allows_version(
 ) -> bool:
     """Whether the rule in force allows all operations of a grant on the version that `data` describes."""
     rule = _deciding_rule(shown, decode(access.Basis, grant.terms))
-    return rule is not None and rule_allows_version(shown.journal, rule, grant, data, now_ms, fetch)
+    return rule is not None and rule_allows_version(shown, rule, grant, data, now_ms, fetch)
 
 
 def rule_allows_version(
-    journal: Journal, rule: Permit, grant: Permit, data: rules.DataFacts, now_ms: int, fetch: Digest | None = None
+    shown: Shown, rule: Permit, grant: Permit, data: rules.DataFacts, now_ms: int, fetch: Digest | None = None
 ) -> bool:
     """Like `allows_version`, for any rule that admits the grant's recipient."""
+    journal = shown.journal
     basis = decode(access.Basis, grant.terms)
     terms = permitted_terms(journal, grant)
-    if not terms.covers(data.version):
+    if not terms.covers(data.version) or AgreementLimit(shown).is_exceeded_by(grant):
         return False
     counts = _earlier_counts(journal, basis, fetch)
     return _allowed(journal, rule, basis, terms, data, counts, now_ms) == terms.operations
@@ -186,14 +188,6 @@ def _deciding_rule(shown: Shown, basis: access.Basis) -> Permit | None:
     if rule is None or not admits(shown.journal, rule, basis.data, basis.recipient):
         return None
     return rule
-
-
-def _escapes_agreement(shown: Shown, basis: access.Basis, asked: access.GrantTerms, now_ms: int) -> bool:
-    """Whether an agreement covers only some of the operations. Only a person may grant those outside it."""
-    if asked.agreement is not None:
-        return False
-    use = (basis.recipient, basis.data, basis.purpose)
-    return any(covering_agreement(shown.state, *use, [operation], time_ms=now_ms) for operation in asked.operations)
 
 
 def _originally_ruled(shown: Shown, grant: Permit, stored: Iterable[Version]) -> Iterator[int]:

@@ -38,7 +38,8 @@ class DataExits:
         """Whether a version's key may be encrypted for the recipient of this grant."""
         if not self._releases_rows(basis) or self.gate.why_not(self._use(basis, basis.recipient)):
             return False
-        return why_other_version(Shown(self.gate.org, self.state, self.gate.journal.read()), basis, version) is None
+        shown = Shown(self.gate.org, self.state, self.gate.journal.read())
+        return why_other_version(shown, self.statuses.folder, basis, version) is None
 
     def envelope(self, peer: OrgId, request: EnvelopeRequest) -> Refusal | None:
         """The key of a fetch."""

@@ -9,6 +9,7 @@ from node.app.consent.entries.grant_terms import own_terms
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.version_numbers import pinned_version
 from node.app.consent.lifecycle.gate import Gate
+from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
 from node.base.types import Digest
 from node.core.permits import Entry, Journal, Refusal
@@ -26,18 +27,25 @@ def decide_version(
         return extended_by_rule(shown, basis.id, number, fetch, stored, gate.clock.now().wall_ms)
 
     gate.journal.reconcile(extend)
-    return why_other_version(Shown(gate.org, statuses.state, gate.journal.read()), basis, number)
+    return why_other_version(Shown(gate.org, statuses.state, gate.journal.read()), statuses.folder, basis, number)
 
 
-def why_other_version(shown: Shown, basis: access.Basis, number: int) -> Refusal | None:
+def why_other_version(shown: Shown, folder: Folder, basis: access.Basis, number: int) -> Refusal | None:
     """Why the grant's permit does not cover the version that has this number on the ledger; None if it does."""
     terms = own_terms(shown.journal, basis.id)
     if terms is None:
         return Refusal.NO_PERMIT
-    if terms.versions is None and terms.ruled is None:
+    if terms.versions is None and terms.ruled is None and terms.columns is None:
         return None
     if not terms.covers(number) or terms.needs_ruling(number):
         return Refusal.OTHER_VERSION
-    if pinned_version(shown, basis.data, number) is None:
+    version = pinned_version(shown, basis.data, number)
+    if version is None:
         return Refusal.OTHER_TERMS
-    return None
+    if terms.columns is None:
+        return None
+    # The vault's record counts, because the ledger could hide a column.
+    for record in stored_records(folder, shown.org, basis.data):
+        if record.root == version.commitment and not terms.unlisted(column.name for column in record.columns):
+            return None
+    return Refusal.OTHER_VERSION

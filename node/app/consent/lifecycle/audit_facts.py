@@ -247,7 +247,7 @@ def _terms(call: Any) -> Fields:
     match call:
         case access.Ask():
             return {"operation": ", ".join(access.operation_names(call.operations))}
-        case access.GrantOnTerms(granted=terms):
+        case access.GrantOnTerms(granted=terms) | access.GrantAgreed(granted=terms):
             return {
                 "operation": ", ".join(access.operation_names(terms.operations)),
                 "versions": terms.versions,

@@ -19,7 +19,7 @@ from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Kind, Name
 from node.ledger.audit import payload_of
-from node.ledger.contracts import privacy, rules, studies, training
+from node.ledger.contracts import access, privacy, rules, studies, training
 
 _PROPOSED: Final = {kind.name.lower(): kind for kind, declared in KINDS.items() if declared.is_proposed}
 
@@ -79,6 +79,8 @@ def subject_of(call: Any) -> str:
     """What a decision shares with the calls that take it back; empty if there are none."""
     if isinstance(call, rules.Deploy | rules.Upgrade):
         return f"rules {call.rules.name}"
+    if isinstance(call, access.GrantAgreed):
+        return f"{call.data} {call.recipient} {call.purpose}"
     call = call.budget if isinstance(call, privacy.SetPersonBudget) else call
     for field in NOUNS:
         if isinstance(id_ := getattr(call, field, None), bytes):

@@ -6,7 +6,7 @@ from functools import cached_property
 from itertools import islice
 from typing import Final
 
-from node.app.authoring.files.rules.mistakes import named_purposes, warnings_about
+from node.app.authoring.files.rules.mistakes import KnownTexts, named_purposes, warnings_about
 from node.app.consent.entries.access_rules import (
     admits,
     allows_version,
@@ -15,6 +15,7 @@ from node.app.consent.entries.access_rules import (
     own_counts,
     rule_allows_version,
 )
+from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.consent.entries.shown import Shown, id_in
 from node.base.codec import decode
@@ -24,7 +25,7 @@ from node.core.permits import Kind, Name, Permit, gate
 from node.edge.rpc.contract_shapes import ContractDecision
 from node.ledger.contracts import access, agreements, membership, rules, sharing
 from node.ledger.contracts.access.rule_decisions import data_facts, request_facts, version_facts
-from node.ledger.contracts.access.validation import why_not_covered
+from node.ledger.contracts.access.validation import all_agreements, why_not_covered
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules.types import REPLACING_SINCE
 from node.ledger.state import Readable
@@ -45,9 +46,15 @@ def known_members(state: Readable) -> list[OrgId]:
     return [org for org, _ in membership.statuses(view(state, membership.NAME))]
 
 
-def known_labels(state: Readable, org: OrgId, rule_set: rules.RuleSet) -> set[str]:
-    """The labels of all versions of a contract's data sets."""
-    return {version.label for name in rule_set.data for version in _versions(state, f"{org}/{name}")}
+def known_texts(state: Readable, org: OrgId, rule_set: rules.RuleSet) -> KnownTexts:
+    """The labels and purposes of all versions of a contract's data sets, and the purposes of their agreements."""
+    data_sets = {f"{org}/{name}" for name in rule_set.data}
+    versions = [version for data in data_sets for version in _versions(state, data)]
+    purposes = {version.purpose for version in versions}
+    for _, record in all_agreements(state):
+        if org not in record.missing and not data_sets.isdisjoint(record.terms.data):
+            purposes.update(record.terms.purposes)
+    return {"label": {version.label for version in versions}, "purpose": purposes}
 
 
 @dataclass(frozen=True)
@@ -79,7 +86,7 @@ class Preview:
     def notes(self) -> Iterator[str]:
         """What the decisions leave out, and what becomes of scheduled versions and existing grants."""
         rule_set = self.compiled.rules
-        yield from warnings_about(rule_set, known_labels(self.shown.state, self.shown.org, rule_set))
+        yield from warnings_about(rule_set, known_texts(self.shown.state, self.shown.org, rule_set))
         yield from self._gains()
         if "now_ms" in self.compiled.conditions.variables and not grants_nothing(rule_set):
             yield _DATES_END_NO_GRANT
@@ -126,12 +133,11 @@ class Preview:
                 )
 
     def _would_gain(self, grant: Permit, version: rules.DataFacts) -> bool:
-        journal = self.shown.journal
-        if not permitted_terms(journal, grant).needs_ruling(version.version):
+        if not permitted_terms(self.shown.journal, grant).needs_ruling(version.version):
             return False
         if allows_version(self.shown, grant, version, self.now_ms):
             return False
-        return rule_allows_version(journal, self._permit, grant, version, self.now_ms)
+        return rule_allows_version(self.shown, self._permit, grant, version, self.now_ms)
 
     @cached_property
     def _permit(self) -> Permit:
@@ -190,6 +196,10 @@ class Preview:
         return sorted(in_force, key=lambda entry: (entry[1].expires_ms, entry[0]), reverse=True)
 
     @cached_property
+    def _limit(self) -> AgreementLimit:
+        return AgreementLimit(self.shown)
+
+    @cached_property
     def _rows(self) -> list[tuple[str, OrgId, str | None]]:
         return list(islice(self._all_rows(), ROWS_MAX + 1))
 
@@ -238,6 +248,8 @@ class Preview:
         journal = self.shown.journal
         org = facts.requester
         if org not in self._members or journal.stop(Name.of(Kind.AUTOMATIC, data, org)) is not None:
+            return False
+        if facts.agreement is None and self._limit.applies(data, org):
             return False
         own = replace(facts, counts=own_counts(journal, data, org), budget_percent=budget_percent(journal, data))
         return self.compiled.decide(own, self.compiled.rules.name, 1).outcome is rules.Outcome.ALLOW

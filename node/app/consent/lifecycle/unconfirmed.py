@@ -6,6 +6,7 @@ None of it lets anything leave this member until an approver confirms it.
 from collections.abc import Iterator
 
 from node.app.consent.entries.access_rules import GRANTS, counted
+from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.shown import Shown
 from node.app.consent.kinds.registry import KINDS
 from node.base.codec import decode
@@ -25,6 +26,7 @@ def confirmation(shown: Shown, permit: Permit) -> Iterator[Entry]:
             yield agreement
     yield permit
     if permit.name.kind is Kind.GRANT:
+        yield from AgreementLimit(shown).exceptions(permit)
         basis = decode(access.Basis, permit.terms)
         if basis.operation is not None:
             yield from counted(shown.journal, GRANTS, basis.id, basis)

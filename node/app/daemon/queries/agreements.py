@@ -39,6 +39,7 @@ def _agreement(id_: Digest, agreement: Agreement, now: int) -> data_shapes.Agree
         "drafter": agreement.drafter,
         "signed": [{"org": signature.org, "at": iso(signature.time_ms)} for signature in agreement.signed],
         "missing": list(agreement.missing),
+        "recipients": list(terms.recipients or ()),
         "data": list(terms.data),
         "purposes": list(terms.purposes),
         "operations": [operation.name.lower() for operation in terms.operations],

@@ -93,9 +93,12 @@ def _authorization_ids(state: StateReader, org: str) -> Iterator[Digest]:
 
 
 def _status(state: StateReader, basis: Basis, time_ms: int) -> str | None:
-    """granted, lapsed, revoked or cancelled; None for a request that is not known to have been granted."""
-    if access.grant_refusal(state, basis.id, time_ms=time_ms) is None:
+    """granted, lapsed, revoked or cancelled; None if it is not known to have been valid."""
+    refusal = access.grant_refusal(state, basis.id, time_ms=time_ms)
+    if refusal is None:
         return "granted"
+    if refusal.code == "agreement-not-signed":
+        return None
     entries = view(state, access.NAME)
     request = store.request(entries, basis.id)
     if request is None or request.state is State.REVOKED:

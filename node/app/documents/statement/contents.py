@@ -76,6 +76,8 @@ def _terms(terms: agreements.Terms) -> Entry:
         "expires_ms": terms.expires_ms,
         "conditions": terms.conditions,
         "document": (terms.document or b"").hex(),
+        # Statements are compared with this result, and those of earlier agreements have no such key.
+        **({"recipients": terms.recipients} if terms.recipients else {}),
     }
 
 

@@ -84,6 +84,8 @@ def _grant(ledger: Readable, agreed: agreements.Terms, id_: Digest, time_ms: int
         "fetches": [],
         "deleted_ms": None if deletion is None else deletion.time_ms,
     }
+    if terms.columns is not None:
+        entry["columns"] = terms.columns
     if (request := access.store.request(View(ledger, access.NAME), id_)) is not None:
         entry["state"] = request.state.name.lower()
         entry |= {"asked_ms": request.asked_ms, "changed_ms": request.changed_ms, "reason": request.why}

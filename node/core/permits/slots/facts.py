@@ -86,6 +86,17 @@ class FingerprintSlot(Slot):
 
 
 @dataclass(frozen=True, slots=True)
+class OutsideSlot(Slot):
+    """Marks a grant that a person has given, or kept, outside the agreements with its recipient."""
+
+    KEY = "grant {grant} outside agreements"
+    DESCRIPTION = "the decision to grant {grant:.8} outside any agreement"
+    HAS_LEFT = False
+
+    grant: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class TotalSlot(Slot):
     """Raises an account to the total that another record shows."""
 

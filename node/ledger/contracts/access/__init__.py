@@ -1,6 +1,7 @@
 """Access to data: requests, the owner's decisions, and fetches.
 
 Every use of data needs a grant, called its *basis*: a granted request, or a `sharing.authorize` transaction.
+From protocol version 7, an owner can also store a granted request for the recipient of an agreement.
 A basis is valid until it is revoked, it expires, or its agreement ends. All of this is public to the members.
 
 Only `download`, `train` and `authorize` release the data set and its key. From protocol version 2 on, the contract
@@ -32,14 +33,14 @@ unknown-data, own-data, bad-purpose, bad-words, too-many, unknown-agreement, agr
 agreement-expired, agreement-not-signed, not-party, other-data, operation-outside, purpose-outside, unknown-request,
 not-owner, not-requester, not-member, wrong-state, bad-reason, unknown-basis, not-recipient, not-granted, refused,
 revoked, cancelled, unknown-version, already-sealed, not-due, not-fetchable, error-by-rule, not-fetched, not-ended,
-already-reported.
+already-reported, already-granted, column-outside.
 """
 
-from node.base.types import Digest
-from node.ledger.contracts import sharing
+from node.base.types import Digest, OrgId
+from node.ledger.contracts import agreements, sharing
 from node.ledger.contracts.access.availability import close, reopen
 from node.ledger.contracts.access.beneficiaries import beneficiary_refusal
-from node.ledger.contracts.access.decisions import cancel, grant, refuse, request, revoke
+from node.ledger.contracts.access.decisions import cancel, grant, grant_agreed, refuse, request, revoke
 from node.ledger.contracts.access.deletions import Deletion, ReportDeletion, deletion, report_deletion
 from node.ledger.contracts.access.delivery import fetch, seal
 from node.ledger.contracts.access.permissions import (
@@ -62,6 +63,7 @@ from node.ledger.contracts.access.terms import (
     GrantTerms,
     grantable,
     operation_names,
+    unlisted_columns,
     widest_first,
 )
 from node.ledger.contracts.access.types import (
@@ -76,6 +78,7 @@ from node.ledger.contracts.access.types import (
     Fetch,
     Fetched,
     Grant,
+    GrantAgreed,
     GrantOnTerms,
     Refuse,
     Request,
@@ -97,6 +100,12 @@ def _examples() -> Examples:
     several = AskSeveral("ada/x", "a", Operation.DOWNLOAD, None, "", (Operation.COMPUTE,))
     several_id = yield Call("dot", "request-several", several)
     yield Call("ada", "grant-terms", GrantOnTerms(several_id, GrantTerms(several.operations, versions=(1,))))
+    scope = agreements.Scope(recipients=(OrgId("bob"),))
+    parties = (OrgId("ada"), OrgId("bob"))
+    terms = agreements.Terms("t", parties, ("ada/x",), ("a",), (Operation.TRAIN,), 1 << 40, "", scope)
+    agreement = yield Call("ada", "draft", terms, agreements.AGREEMENTS)
+    agreed = GrantTerms(terms.operations, agreement=agreement, columns=("age",))
+    yield Call("ada", "grant-agreed", GrantAgreed("ada/x", OrgId("bob"), "a", agreed))
     yield Call("ada", "close", Availability("ada/x", 1))
     yield Call("ada", "reopen", Availability("ada/x", 1))
 
@@ -108,6 +117,7 @@ ACCESS = Contract(
         "grant": Method(Grant, grant),
         "request-several": Method(AskSeveral, request, since=TERMS_SINCE),
         "grant-terms": Method(GrantOnTerms, grant, since=TERMS_SINCE),
+        "grant-agreed": Method(GrantAgreed, grant_agreed, since=agreements.RECIPIENTS_SINCE),
         "close": Method(Availability, close, since=TERMS_SINCE),
         "reopen": Method(Availability, reopen, since=TERMS_SINCE),
         "refuse": Method(Refuse, refuse),
@@ -138,6 +148,7 @@ __all__ = [
     "Fetch",
     "Fetched",
     "Grant",
+    "GrantAgreed",
     "GrantOnTerms",
     "GrantTerms",
     "Refuse",
@@ -160,6 +171,7 @@ __all__ = [
     "releases_rows",
     "terms_of",
     "unlimited_terms",
+    "unlisted_columns",
     "why_not_served",
     "why_not_usable",
     "widest_first",

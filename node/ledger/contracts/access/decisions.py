@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from node.base.codec import encode
 from node.base.types import Digest
-from node.ledger.contracts import sharing
+from node.ledger.contracts import agreements, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.access.permissions import (
     agreement_terms,
@@ -20,22 +20,26 @@ from node.ledger.contracts.access.types import (
     AskSeveral,
     Cancel,
     Grant,
+    GrantAgreed,
     GrantOnTerms,
     Refuse,
     Request,
     Revoke,
     State,
 )
-from node.ledger.contracts.access.validation import require_new, validate_request, validate_terms
+from node.ledger.contracts.access.validation import require_new, validate_agreed, validate_request, validate_terms
 from node.ledger.contracts.agreements import Operation
-from node.ledger.contracts.contract import Context, Rejected, require_reason
+from node.ledger.contracts.contract import BAD_PAYLOAD, Context, Rejected, require_reason
 from node.ledger.contracts.rules import Decision, Outcome
+
+_OUTSIDE_AGREEMENT = "the rule allows it, but it is outside the parties' agreements, so a person must decide."
+_WITHOUT_REQUEST = "Granted under the agreement, without a request."
 
 
 def request(context: Context, call: Ask) -> None:
     """Request access to a data set. The owner's access rules decide it; without rules, it awaits manual approval."""
     validate_request(context, call)
-    decision = _strictest_ruling(context, call)
+    decision = _within_agreements(context, call, _strictest_ruling(context, call))
     if decision is not None and decision.outcome is Outcome.ERROR:
         raise Rejected(decision.code, decision.sentence)
     if decision is None or decision.outcome is Outcome.ASK:
@@ -53,16 +57,12 @@ def request(context: Context, call: Ask) -> None:
         why="",
         rule_line=0,
     )
-    context.store(store.request_key(context.transaction), record)
-    context.put(store.open_key(context.transaction, record), b"")
+    _open(context, record)
     if isinstance(call, AskSeveral):
         context.put(store.asked_key(context.transaction), encode(call.also, tuple[Operation, ...]))
     if decision is not None and decision.outcome is Outcome.ALLOW and context.protocol >= TERMS_SINCE:
         context.store(store.terms_key(context.transaction), _ruled_terms(context, call))
-    basis = basis_of(context.transaction, record)
-    for name in ("all", f"by-{context.org}", f"for-{owner_of(basis)}"):
-        context.enlist(name, context.transaction.hex())
-    store.emit(context, "requested", basis, words=call.purpose)
+    store.emit(context, "requested", basis_of(context.transaction, record), words=call.purpose)
     if decision is not None and decision.outcome is Outcome.ASK:
         referred = replace(record, why=decision.sentence, rule_line=decision.line)
         context.store(store.request_key(context.transaction), referred)
@@ -73,6 +73,10 @@ def request(context: Context, call: Ask) -> None:
 
 def grant(context: Context, call: Grant) -> None:
     """Grant a request, as it was made or on the owner's terms."""
+    lists_columns = isinstance(call, GrantOnTerms) and call.granted.columns is not None
+    if lists_columns and context.protocol < agreements.RECIPIENTS_SINCE:
+        # The receipt of earlier releases, which cannot decode the call.
+        raise Rejected("bad-payload", BAD_PAYLOAD)
     record = _load_as_owner(context, call.request, State.WAITING)
     if isinstance(call, GrantOnTerms):
         validate_terms(context.ledger, call.request, record, call.granted, time_ms=context.time_ms)
@@ -82,6 +86,27 @@ def grant(context: Context, call: Grant) -> None:
     if record.requester not in context.members.keys:
         raise Rejected("not-member", "Who asked is no longer a member of this network; refuse the request.")
     _settle(context, call.request, record, State.GRANTED)
+
+
+def grant_agreed(context: Context, call: GrantAgreed) -> None:
+    """Grant what an agreement lists. It is stored as a granted request, so it is used and ended like one."""
+    validate_agreed(context, call)
+    record = Request(
+        data=call.data,
+        requester=call.recipient,
+        purpose=call.purpose,
+        operation=call.granted.operations[0],
+        agreement=call.granted.agreement,
+        words="",
+        asked_ms=context.time_ms,
+        state=State.WAITING,
+        changed_ms=context.time_ms,
+        why="",
+        rule_line=0,
+    )
+    _open(context, record)
+    context.store(store.terms_key(context.transaction), call.granted)
+    _settle(context, context.transaction, record, State.GRANTED, _WITHOUT_REQUEST)
 
 
 def refuse(context: Context, call: Refuse) -> None:
@@ -116,6 +141,15 @@ _EVENTS = {
 }
 
 
+def _open(context: Context, record: Request) -> None:
+    """Store and list a new request under the transaction's id."""
+    id_ = context.transaction
+    context.store(store.request_key(id_), record)
+    context.put(store.open_key(id_, record), b"")
+    for name in ("all", f"by-{record.requester}", f"for-{owner_of(basis_of(id_, record))}"):
+        context.enlist(name, id_.hex())
+
+
 def _settle(context: Context, id_: Digest, record: Request, state: State, why: str = "", rule_line: int = 0) -> None:
     """Store the request's new state.
 
@@ -128,7 +162,9 @@ def _settle(context: Context, id_: Digest, record: Request, state: State, why: s
         newest = sharing.data_set(context.other(sharing.NAME), record.data)
         assert newest is not None, "data sets are never unregistered"
         terms = terms_of(context.ledger, basis_of(id_, record))
-        if context.protocol < 2 or (terms.releases_rows and terms.covers(newest.number)):
+        # A grant without a request may precede signatures, so its key is due only at a fetch.
+        is_due = terms.releases_rows and terms.covers(newest.number) and terms.columns is None
+        if context.protocol < 2 or is_due:
             context.put(store.due_key(record.data, id_, newest.number), b"")
         store.add_counts(context, record.data, record.requester, grants=1)
     else:
@@ -143,6 +179,17 @@ def _strictest_ruling(context: Context, call: Ask) -> Decision | None:
     """A rule decides each operation separately, and grants the request only if it allows all."""
     decisions = [ruling(context, replace(call, operation=operation)) for operation in call.operations]
     return min(filter(None, decisions), key=lambda each: _STRICTEST_FIRST.index(each.outcome), default=None)
+
+
+def _within_agreements(context: Context, call: Ask, decision: Decision | None) -> Decision | None:
+    """Refer to a person what the owner's daemon would not let a rule grant."""
+    if decision is None or decision.outcome is not Outcome.ALLOW or call.agreement is not None:
+        return decision
+    if context.protocol < agreements.RECIPIENTS_SINCE:
+        return decision
+    if not agreements.is_limited(context.other(agreements.NAME), call.data, context.org):
+        return decision
+    return replace(decision, outcome=Outcome.ASK, words=_OUTSIDE_AGREEMENT)
 
 
 def _ruled_terms(context: Context, call: Ask) -> GrantTerms:

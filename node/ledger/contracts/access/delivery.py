@@ -4,6 +4,7 @@ from node.base.types import Digest
 from node.ledger.contracts import sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.access.permissions import basis, download_refusal, grant_refusal, owner_of, terms_of
+from node.ledger.contracts.access.terms import unlisted_columns
 from node.ledger.contracts.access.types import Basis, Fetch, Fetched, Seal, Sealed
 from node.ledger.contracts.contract import Context, Rejected
 
@@ -59,9 +60,16 @@ def _require_valid(context: Context, permission: Basis, version: int) -> None:
         refusal = grant_refusal(context.ledger, permission.id, time_ms=context.time_ms)
     if refusal:
         raise Rejected(*refusal)
-    if sharing.version(context.other(sharing.NAME), permission.data, version) is None:
+    registered = sharing.version(context.other(sharing.NAME), permission.data, version)
+    if registered is None:
         raise Rejected("unknown-version", "The data set has no version of this number.")
     terms = terms_of(context.ledger, permission)
     if not terms.covers(version):
         covered = ", ".join(map(str, (terms.versions or ())[-_VERSIONS_NAMED_MAX:]))
         raise Rejected("version-outside", f"The grant does not cover version {version}. Choose from: {covered}.")
+    if unlisted := unlisted_columns(terms, registered):
+        raise Rejected(
+            "column-outside",
+            f"The grant does not cover version {version}, which has the further column {unlisted[0]}. To extend it, "
+            "the owner repeats: lepton agreement sign ID --grant",
+        )

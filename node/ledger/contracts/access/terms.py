@@ -4,8 +4,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Self, TypeVar
 
+from node.base.codec import versioned
 from node.base.types import Digest, OrgId
-from node.ledger.contracts import agreements
+from node.ledger.contracts import agreements, sharing
 from node.ledger.contracts.agreements import Operation
 
 TERMS_SINCE = 6
@@ -18,6 +19,7 @@ _WIDEST_FIRST = (*ROW_OPERATIONS, Operation.COMPUTE, Operation.STATISTICS, Opera
 _Item = TypeVar("_Item")
 
 
+@versioned("columns", original=None)
 @dataclass(frozen=True, slots=True)
 class GrantTerms:
     """What a grant allows. None means no limit."""
@@ -33,6 +35,8 @@ class GrantTerms:
     """The agreement with which it ends. That need not be the one which the request names."""
     ruled: tuple[int, ...] | None = None
     """For a rule's grant, the versions that the rule has allowed. Only the owner's permit has the later ones."""
+    columns: tuple[str, ...] | None = None
+    """For a grant without a request: it covers only the versions that have no other columns."""
 
     @property
     def releases_rows(self) -> bool:
@@ -46,6 +50,13 @@ class GrantTerms:
     def needs_ruling(self, version: int) -> bool:
         """Whether the owner's rule has yet to allow the version."""
         return self.ruled is not None and version not in self.ruled
+
+    def unlisted(self, columns: Iterable[str]) -> list[str]:
+        """Those of a version's columns that keep the grant from covering it."""
+        if self.columns is None:
+            return []
+        listed = set(self.columns)
+        return [column for column in columns if column not in listed]
 
     def outsiders(self, orgs: Iterable[OrgId]) -> tuple[OrgId, ...]:
         """Those of these members that may not benefit, sorted."""
@@ -65,6 +76,13 @@ class GrantTerms:
             ends_ms=ends_ms,
             beneficiaries=_common(self.beneficiaries, agreement.beneficiaries),
         )
+
+
+def unlisted_columns(terms: GrantTerms, version: sharing.DataSet) -> list[str]:
+    """`GrantTerms.unlisted` for the columns that the ledger shows. The owner checks those in its vault."""
+    if terms.columns is None:
+        return []
+    return terms.unlisted(column.name for column in version.columns)
 
 
 def widest_first(operations: Iterable[Operation]) -> tuple[Operation, ...]:

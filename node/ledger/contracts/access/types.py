@@ -70,6 +70,17 @@ class GrantOnTerms(Grant):
 
 
 @dataclass(frozen=True, slots=True)
+class GrantAgreed:
+    """`grant-agreed`: the owner grants a recipient what an agreement lists. The grant's id is the transaction's id."""
+
+    data: str
+    recipient: OrgId
+    purpose: str
+    granted: GrantTerms
+    """The agreement, its operations, and the columns."""
+
+
+@dataclass(frozen=True, slots=True)
 class Availability:
     """`close`: the owner has removed all versions of a data set. `reopen`: it has restored one."""
 

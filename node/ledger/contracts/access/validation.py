@@ -16,7 +16,7 @@ from node.ledger.contracts.access.terms import (
     operation_names,
     widest_first,
 )
-from node.ledger.contracts.access.types import OPEN_MAX, WORDS_CHARACTERS_MAX, Ask, Request, State
+from node.ledger.contracts.access.types import OPEN_MAX, WORDS_CHARACTERS_MAX, Ask, GrantAgreed, Request, State
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX, Operation
 from node.ledger.contracts.contract import Context, Refusal, Rejected, View, is_text
 from node.ledger.state import Readable
@@ -70,6 +70,8 @@ def validate_terms(ledger: Readable, id_: Digest, record: Request, terms: GrantT
         raise Rejected("bad-terms", f"This request can be granted only for: {', '.join(operation_names(allowed))}.")
     if terms.ruled is not None:
         raise Rejected("bad-terms", "Only an access rule's grant can name the versions that a rule has allowed.")
+    if terms.columns is not None:
+        raise Rejected("bad-terms", "Only a grant without a request can list columns.")
     if terms.ends_ms is not None and not time_ms < terms.ends_ms <= time_ms + agreements.TERM_MS_MAX:
         raise Rejected("bad-terms", "The grant's end must be in the future, and at most 100 years away.")
     if terms.versions is not None:
@@ -87,12 +89,55 @@ def validate_terms(ledger: Readable, id_: Digest, record: Request, terms: GrantT
         raise Rejected("bad-terms", f"The agreement does not let {outsiders[0]} benefit.")
 
 
+def validate_agreed(context: Context, call: GrantAgreed) -> None:
+    """Raise `Rejected` unless the agreement lists this grant. It may still lack signatures, which each use checks."""
+    sharing.require_own(context.other(sharing.NAME), call.data, context.org)
+    if call.recipient == context.org:
+        raise Rejected("own-data", "The owner needs no grant.")
+    if call.recipient not in context.members.keys:
+        raise Rejected("not-member", "The recipient is no longer a member of this network.")
+    terms = call.granted
+    refusal = refusal_of_agreement(context.ledger, terms.agreement, time_ms=context.time_ms)
+    if refusal is not None and refusal.code != "agreement-not-signed":
+        raise Rejected(*refusal)
+    agreement = agreement_terms(context.ledger, terms.agreement)
+    if agreement is None or agreement.recipients is None:
+        raise Rejected("bad-terms", "Only an agreement that names its recipients can grant without a request.")
+    if refusal := why_not_covered(agreement, call.recipient, call.data, call.purpose, terms.operations):
+        raise Rejected(*refusal)
+    _check_operations(terms.operations)
+    columns = terms.columns or ()
+    are_names_valid = all(is_text(name, sharing.COLUMN_CHARACTERS_MAX, lines=True) for name in columns)
+    if not (0 < len(columns) <= sharing.COLUMNS_MAX and are_names_valid):
+        raise Rejected("bad-terms", f"A grant without a request must list 1 to {sharing.COLUMNS_MAX} columns.")
+    if terms != GrantTerms(terms.operations, agreement=terms.agreement, columns=columns):
+        raise Rejected("bad-terms", "A grant without a request takes its other limits from the agreement.")
+    if is_granted(context.ledger, call):
+        raise Rejected("already-granted", "The recipient already has this grant.")
+    if store.open_count(context, call.data, call.recipient) >= OPEN_MAX:
+        raise Rejected("too-many", f"The recipient has {OPEN_MAX} open requests for this data set; end one first.")
+
+
+def is_granted(ledger: Readable, call: GrantAgreed) -> bool:
+    """Whether the recipient has an open grant with the same purpose and terms."""
+    entries = View(ledger, store.NAME)
+    for id_ in store.open_requests(entries, f"{call.data}/{call.recipient}"):
+        record = store.request(entries, id_)
+        if record is None or record.purpose != call.purpose:
+            continue
+        if store.stated_terms(entries, id_, record) == call.granted:
+            return True
+    return False
+
+
 def why_not_covered(
     agreement: agreements.Terms, org: OrgId, data: str, purpose: str, operations: Sequence[Operation]
 ) -> Refusal | None:
     """Why an agreement does not cover this use by a member; None if it does."""
     if org not in agreement.parties:
         return Refusal("not-party", "You are no party of this agreement.")
+    if agreement.recipients is not None and org not in agreement.recipients:
+        return Refusal("not-recipient", f"The agreement gives access only to: {', '.join(agreement.recipients)}.")
     if data not in agreement.data:
         return Refusal("other-data", "The agreement does not name this data set.")
     if not set(operations) <= set(agreement.operations):
@@ -108,21 +153,21 @@ def covering_agreement(
 ) -> Digest | None:
     """Of the agreements in force that cover a use, the one that ends last. Too costly for a contract: it reads all."""
     covering = []
-    for id_, terms in agreements_in_force(ledger, time_ms=time_ms):
-        if why_not_covered(terms, org, data, purpose, operations) is None:
-            covering.append((terms.expires_ms, id_))
+    for id_, record in all_agreements(ledger):
+        if agreements.why_not_in_force(record, time_ms=time_ms) is not None:
+            continue
+        if why_not_covered(record.terms, org, data, purpose, operations) is None:
+            covering.append((record.terms.expires_ms, id_))
     if not covering:
         return None
     _, last = max(covering)
     return last
 
 
-def agreements_in_force(ledger: Readable, *, time_ms: int) -> Iterator[tuple[Digest, agreements.Terms]]:
-    """The ids and terms of all agreements in force."""
+def all_agreements(ledger: Readable) -> Iterator[tuple[Digest, agreements.Agreement]]:
+    """All agreements with their ids, in any state."""
     for key, value in View(ledger, agreements.NAME).scan("agreement/"):
-        record = decode(agreements.Agreement, value)
-        if agreements.why_not_in_force(record, time_ms=time_ms) is None:
-            yield Digest(bytes.fromhex(key.removeprefix("agreement/"))), record.terms
+        yield Digest(bytes.fromhex(key.removeprefix("agreement/"))), decode(agreements.Agreement, value)
 
 
 def _check_agreement(

@@ -500,7 +500,7 @@ THEN_VOTE = f"Lepton 0.8.0 or later, because older releases stop voting and trai
     [
         (HEALTHY, VOTE),
         (peers(bob={"software": "0.10.0"}), VOTE),
-        (peers(bob={"software": "0.6.0"}, dot={"software": "0.6.0"}), f"wait for bob, dot to run {THEN_VOTE}"),
+        (peers(bob={"software": "0.7.0"}, dot={"software": "0.7.0"}), f"wait for bob, dot to run {THEN_VOTE}"),
         (daemon(version="0.1.0"), f"wait for ada to run {THEN_VOTE}"),
         (gone("cid", software=None), f"check that cid (offline) will run {THEN_VOTE}"),
         (replace(HEALTHY, daemon=None), f"once every member runs Lepton 0.8.0 or later, {VOTE}"),

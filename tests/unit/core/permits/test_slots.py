@@ -41,6 +41,7 @@ RECORDED = {
     f"query {HEX_A} deadline": slots.QueryDeadlineSlot(A),
     "fingerprint of version 2 of west/labs": slots.FingerprintSlot(2, "west/labs"),
     f"number of {HEX_A} in west/labs": slots.NumberSlot(A, "west/labs"),
+    f"grant {HEX_A} outside agreements": slots.OutsideSlot(A),
     f"purge of {HEX_A}": slots.PurgeSlot(A),
     f"study {HEX_A} tables by counts": slots.TablesSlot(A, "counts"),
     "privacy of west/labs up to 500": slots.TotalSlot("privacy of west/labs", 500),

@@ -53,6 +53,9 @@ def agreement_problems(terms: agreements.Terms, now_ms: int) -> Iterator[str]:
         versions = sum(len(limit.numbers) for limit in terms.scope.versions)
         yield from count_problems("the agreement", "versions", versions, agreements.VERSIONS_MAX)
         yield from count_problems("the agreement", "beneficiaries", len(terms.scope.others), agreements.PARTIES_MAX)
+    for org in terms.recipients or ():
+        if org not in terms.parties:
+            yield f"the recipient {org} must be a party to the agreement"
     for data in terms.data:
         if (owner := data_owner(data)) is None:
             yield Message.of(

@@ -39,6 +39,14 @@ _NOUNS: Final = {
     "data.kind": "format",
 }
 """What the variables with a closed set of values stand for."""
+_FREE_TEXTS: Final = {
+    "data.label": "label",
+    "purpose": "purpose",
+    "data.purpose": "purpose",
+    "agreement.purposes": "purpose",
+}
+"""What the variables that hold people's own words stand for."""
+_WRITTEN_IN: Final = {"label": "version", "purpose": "version or agreement"}
 _PATTERNS: Final = {
     "agreement.id": ("[0-9a-f]{64}", "all 64 digits of the id, in lower case"),
     "data.schema": ("([^/A-Z ]+/[^/A-Z ]+/[0-9]+)?", "OWNER/NAME/NUMBER, in lower case"),
@@ -56,6 +64,8 @@ _TESTS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
     "contains": operator.contains,
 }
 
+KnownTexts = Mapping[str, Collection[str]]
+"""The words that are in use for each `label` and `purpose`. Those of a missing kind are not checked."""
 _Domains = Mapping[str, Collection[str] | None]
 
 
@@ -69,12 +79,10 @@ class Mistake:
     """Its position in the condition."""
 
 
-def mistakes_in(
-    rules: RuleSet, members: Collection[str] | None, labels: Collection[str] = ()
-) -> Iterator[tuple[int, Mistake]]:
+def mistakes_in(rules: RuleSet, members: Collection[str] | None, known: KnownTexts) -> Iterator[tuple[int, Mistake]]:
     """The mistakes of a contract that compiles, each with its rule's number, or with 0 for a date.
 
-    Without `members`, only the form of members' names is checked. `labels` are those of the data sets' versions.
+    Without `members`, only the form of members' names is checked.
     """
     if not rules.data:
         return  # A closed contract decides nothing.
@@ -97,15 +105,16 @@ def mistakes_in(
             mistake = _string_mistake(part, domains)
         if mistake is not None:
             yield number, mistake
-    yield from _label_mistakes(rules, labels)
+    for noun, texts in known.items():
+        yield from _spelling_mistakes(rules, noun, texts)
 
 
-def warnings_about(rules: RuleSet, labels: Collection[str] | None) -> Iterator[str]:
-    """What has no effect today, but may be intended. Labels are checked only if they are known."""
-    if labels is not None:
-        for number, comparison, literal in _label_comparisons(rules):
-            if not any(_matches(comparison, literal, label) for label in labels):
-                yield f"WARNING: in rule {number}, {shown(literal.value)} matches the label of no version."
+def warnings_about(rules: RuleSet, known: KnownTexts) -> Iterator[str]:
+    """What has no effect today, but may be intended."""
+    for noun, texts in known.items():
+        for number, comparison, literal in _text_comparisons(rules, noun):
+            if not any(_matches(comparison, literal, text) for text in texts):
+                yield f"WARNING: in rule {number}, {shown(literal.value)} matches the {noun} of no {_WRITTEN_IN[noun]}."
     required = [_requirements(line.when) for line in rules.lines]
     for index, later in enumerate(required):
         for number, earlier in enumerate(required[:index], start=1):
@@ -135,24 +144,25 @@ def _requirements(condition: str) -> set[str]:
     return {part.strip() for part in parts} - {"true"}
 
 
-def _label_comparisons(rules: RuleSet) -> Iterator[tuple[int, Comparison, String]]:
+def _text_comparisons(rules: RuleSet, noun: str) -> Iterator[tuple[int, Comparison, String]]:
+    variables = [Variable(name) for name, meaning in _FREE_TEXTS.items() if meaning == noun]
     for number, part in _parts(rules):
-        if isinstance(part, Comparison) and Variable("data.label") in (part.left, part.right):
+        if isinstance(part, Comparison) and (part.left in variables or part.right in variables):
             yield from ((number, part, term) for term in (part.left, part.right) if isinstance(term, String))
 
 
-def _label_mistakes(rules: RuleSet, labels: Collection[str]) -> Iterator[tuple[int, Mistake]]:
-    """Literals that miss a label only by case or spaces. A rule may list other spellings beside the right one."""
-    compared = list(_label_comparisons(rules))
-    matched = {(number, label) for number, part, text in compared for label in labels if _matches(part, text, label)}
+def _spelling_mistakes(rules: RuleSet, noun: str, texts: Collection[str]) -> Iterator[tuple[int, Mistake]]:
+    """Literals that miss a text only by case or spaces. A rule may list other spellings beside the right one."""
+    compared = list(_text_comparisons(rules, noun))
+    matched = {(number, text) for number, part, literal in compared for text in texts if _matches(part, literal, text)}
     for number, comparison, literal in compared:
-        if any(_matches(comparison, literal, label) for label in labels):
+        if any(_matches(comparison, literal, text) for text in texts):
             continue
         folded = String(_folded(literal.value), literal.place)
-        for label in sorted(labels):
-            if folded.value and (number, label) not in matched and _matches(comparison, folded, _folded(label)):
-                words = f"{shown(literal.value)} misses the label {shown(label)}: use the same case and spaces"
-                yield number, Mistake("misspelt-label", words, literal.place)
+        for text in sorted(texts):
+            if folded.value and (number, text) not in matched and _matches(comparison, folded, _folded(text)):
+                words = f"{shown(literal.value)} misses the {noun} {shown(text)}: use the same case and spaces"
+                yield number, Mistake(f"misspelt-{noun}", words, literal.place)
                 break
 
 
@@ -160,13 +170,13 @@ def _folded(text: str) -> str:
     return "".join(text.casefold().split())
 
 
-def _matches(comparison: Comparison, literal: String, label: str) -> bool:
-    """Whether a label matches, with `literal` in the place of the comparison's own."""
+def _matches(comparison: Comparison, literal: String, text: str) -> bool:
+    """Whether a text matches, with `literal` in the place of the comparison's own."""
     if comparison.relation in _EQUALITIES:
-        return literal.value == label
+        return literal.value == text
     if isinstance(comparison.left, String):
-        return _TESTS[comparison.relation](literal.value, label)
-    return _TESTS[comparison.relation](label, literal.value)
+        return _TESTS[comparison.relation](literal.value, text)
+    return _TESTS[comparison.relation](text, literal.value)
 
 
 def _instant_mistake(difference: Sum, comparison: Comparison) -> Mistake | None:

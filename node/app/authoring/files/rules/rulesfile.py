@@ -12,7 +12,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationEr
 from node.app.authoring.files.checks.rules import rules_problems
 from node.app.authoring.files.rules.errors import RulesFileError
 from node.app.authoring.files.rules.locations import FilePosition, locate_in_condition
-from node.app.authoring.files.rules.mistakes import DATE_ADVICE, UNKNOWN_MEMBER, mistakes_in
+from node.app.authoring.files.rules.mistakes import DATE_ADVICE, UNKNOWN_MEMBER, KnownTexts, mistakes_in
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import validation_errors
 from node.base.expressions import ExpressionError
@@ -217,7 +217,7 @@ def read_rules(path: Path) -> RulesFile:
 
 
 def check_rules(
-    file: RulesFile, members: Collection[str] | None = None, protocol: int = LATEST, labels: Collection[str] = ()
+    file: RulesFile, members: Collection[str] | None = None, protocol: int = LATEST, known: KnownTexts | None = None
 ) -> tuple[Compiled | None, Sequence[FileProblem]]:
     """Compile the rules for a network with these members, if known. Returns None if that fails, and all errors."""
     problems = _condition_problems(file) or [FileProblem(*problem) for problem in rules_problems(file.rules)]
@@ -228,15 +228,15 @@ def check_rules(
     except BrokenRules as broken:
         return None, [FileProblem(broken.code, broken.reason, broken.line)]
     bad_cases = [case for case in file.cases if case.line is not None and not 0 <= case.line <= len(file.rules.lines)]
-    problems = [*_mistakes(file, members, labels), *_protocol_problems(compiled, protocol)]
+    problems = [*_mistakes(file, members, known or {}), *_protocol_problems(compiled, protocol)]
     return compiled, problems + [
         FileProblem("bad-case", f"case {case.name!r} expects line {case.line}, which does not exist")
         for case in bad_cases
     ]
 
 
-def _mistakes(file: RulesFile, members: Collection[str] | None, labels: Collection[str]) -> Iterator[FileProblem]:
-    for number, mistake in dict.fromkeys(mistakes_in(file.rules, members, labels)):
+def _mistakes(file: RulesFile, members: Collection[str] | None, known: KnownTexts) -> Iterator[FileProblem]:
+    for number, mistake in dict.fromkeys(mistakes_in(file.rules, members, known)):
         words = mistake.words
         if mistake.code == UNKNOWN_MEMBER and members is not None:
             words += ". If it has yet to join, add --future-member NAME"

@@ -156,8 +156,27 @@ def test_case_sets_the_budget(contract):
 def test_labels_are_compared_with_those_of_the_versions(contract, when, errors, warnings):
     file = contract(when)
 
-    assert codes(file, MEMBERS, 6, ["Raw rows"]) == ["misspelt-label"] * errors
-    assert len(list(warnings_about(file.rules, ["Raw rows"]))) == warnings
+    assert codes(file, MEMBERS, 6, {"label": ["Raw rows"]}) == ["misspelt-label"] * errors
+    assert len(list(warnings_about(file.rules, {"label": ["Raw rows"]}))) == warnings
+
+
+@pytest.mark.parametrize(
+    ("when", "errors", "warnings"),
+    [
+        ("purpose == 'credit scoring'", 0, 0),
+        ("purpose == 'Credit scoring'", 1, 1),
+        ("data.purpose != 'creditscoring'", 1, 1),
+        ("agreement.present && 'Credit Scoring' in agreement.purposes", 1, 1),
+        ("purpose in ['credit scoring', 'Credit scoring']", 0, 1),
+        ("purpose == 'marketing'", 0, 1),
+    ],
+)
+def test_purposes_are_compared_with_those_in_use(contract, when, errors, warnings):
+    file = contract(when)
+    known = {"label": ["Raw rows"], "purpose": ["credit scoring"]}
+
+    assert codes(file, MEMBERS, 6, known) == ["misspelt-purpose"] * errors
+    assert len(list(warnings_about(file.rules, known))) == warnings
 
 
 @pytest.mark.parametrize(
@@ -172,7 +191,7 @@ def test_labels_are_compared_with_those_of_the_versions(contract, when, errors, 
 def test_unreachable_rule_gets_a_warning(contract, first, second, warnings):
     file = contract(first, cases=f'[[rule]]\nwhen = "{second}"\nthen = "allow"\n')
 
-    assert len(list(warnings_about(file.rules, None))) == warnings
+    assert len(list(warnings_about(file.rules, {}))) == warnings
 
 
 def test_single_equals_sign_gets_advice(contract):

@@ -1,0 +1,76 @@
+"""Works out the grants that an owner gives by signing an agreement. Functions block."""
+
+from collections.abc import Sequence
+from itertools import product
+
+from node.api.errors import InvalidArgument
+from node.api.oversight.permit_text import one_line
+from node.api.oversight.stopping import shown_to
+from node.api.session import Session
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import stored_records
+from node.base.types import Digest, data_owner
+from node.ledger.contracts import access, agreements, sharing
+from node.ledger.contracts.access.validation import is_granted
+from node.ledger.contracts.contract import view
+from node.ledger.state import Readable
+
+
+def agreed_grants(session: Session, id_: Digest) -> list[access.GrantAgreed]:
+    """One for each of this member's data sets, recipient and purpose, unless it exists. Raises `InvalidArgument`."""
+    with shown_to(session) as shown:
+        terms = access.agreement_terms(shown.state, id_)
+        if terms is None or terms.recipients is None:
+            raise InvalidArgument(
+                "only an agreement that names its recipients can grant. Sign it without granting, and grant the "
+                "parties' requests instead"
+            )
+        own = [data for data in terms.data if data_owner(data) == shown.org]
+        recipients = [org for org in terms.recipients if org != shown.org]
+        if not own or not recipients:
+            raise InvalidArgument("the agreement gives none of your data to another party, so sign it without granting")
+        columns = {data: _columns(session, shown.state, terms, data) for data in own}
+        if not any(columns.values()):
+            raise InvalidArgument(
+                f"nothing was granted, because your vault has no covered version of {own[0]}, whose columns a grant "
+                "must list. You can sign without granting, and repeat this command once the data set exists"
+            )
+        calls = []
+        for data, recipient, purpose in product(own, recipients, terms.purposes):
+            granted = access.GrantTerms(access.widest_first(terms.operations), agreement=id_, columns=columns[data])
+            call = access.GrantAgreed(data, recipient, purpose, granted)
+            if columns[data] and not is_granted(shown.state, call):
+                calls.append(call)
+    for data in own:
+        if not columns[data]:
+            session.say(f"{data} is not granted, because your vault has no covered version. Repeat this once it has")
+    return calls
+
+
+def grant_rows(calls: Sequence[access.GrantAgreed]) -> list[tuple[str, str]]:
+    """What the prompt says about the grants."""
+    rows = []
+    for data in dict.fromkeys(call.data for call in calls):
+        of_data = [call for call in calls if call.data == data]
+        recipients = ", ".join(dict.fromkeys(call.recipient for call in of_data))
+        columns = one_line(", ".join(of_data[0].granted.columns or ()))
+        rows.append((f"grants {data}", f"to {recipients}, in each version that has only these columns: {columns}"))
+    if any(call.granted.releases_rows for call in calls):
+        rows.append(("effect", "Once all parties have signed, the recipients can fetch the raw rows."))
+    return rows
+
+
+def _columns(session: Session, state: Readable, terms: agreements.Terms, data: str) -> tuple[str, ...]:
+    """Those of the latest covered version, according to the vault. Empty if it has none."""
+    records = {record.root: record for record in stored_records(Folder(session.folder), session.settings.org_id, data)}
+    for version in reversed(list(sharing.versions(view(state, sharing.NAME), data))):
+        if version.commitment not in records or not terms.covers_version(data, version.number):
+            continue
+        columns = tuple(column.name for column in records[version.commitment].columns)
+        if len(columns) > sharing.COLUMNS_MAX:
+            raise InvalidArgument(
+                f"{data} has {len(columns):,} columns, but a grant can list only {sharing.COLUMNS_MAX}. Sign without "
+                "granting, and grant a request instead"
+            )
+        return columns
+    return ()
