@@ -7,7 +7,7 @@ import pytest
 
 from node.api import DaemonRefused, InvalidArgument
 from node.core.permits import Refusal
-from node.edge.rpc import AWAITS_SECOND, topics
+from node.edge.rpc import AWAITS_SECOND
 from node.edge.rpc.actor import Actor, acting_as
 from node.ledger.contracts import access, agreements, rules, sharing
 from node.ledger.contracts.agreements import Operation
@@ -28,7 +28,7 @@ def among_three(net):
 
 
 async def outside_grants(member):
-    return [item["id"] for item in await member._session.client.query(topics.INBOX) if item["kind"] == "grant"]
+    return [item["id"] for item in await member.inbox() if item["kind"] == "grant"]
 
 
 async def test_person_needs_an_exception_in_every_state_of_the_agreement(tmp_path):
