@@ -8,6 +8,7 @@ from typing import Final
 from node.app.consent.datasets.fetched import leftovers
 from node.app.consent.datasets.outdated import Derivations, stale_copies
 from node.app.consent.datasets.replaced import paused_versions
+from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import is_stopped_work
@@ -18,7 +19,7 @@ from node.app.folder.vaults import records_of
 from node.app.tasks.submissions import Submissions
 from node.app.text.open_studies import needing_no_decision
 from node.base.messages import Message
-from node.core.permits import Kind, Name
+from node.core.permits import Kind, Name, gate
 from node.edge.vault.exclusions import has_exclusions
 
 _NETWORK_CHANGE: Final = "A change to the network waits for your decision"
@@ -67,6 +68,22 @@ def _unconfirmed(context: Context) -> Iterator[InboxItem]:
                 title="A member's keys were replaced, and wait for your confirmation",
             )
         yield item
+
+
+def _outside_grants(context: Context) -> Iterator[InboxItem]:
+    journal = context.shown.journal
+    limit = AgreementLimit(context.shown)
+    for grant in journal.permits(Kind.GRANT):
+        if gate.why_ended(journal, grant.name, context.now_ms) is None and limit.is_exceeded_by(grant):
+            yield InboxItem(
+                id=grant.name.id,
+                text="{org} has a grant for {data} outside your agreements: stop it, or confirm it as an exception",
+                facts={"org": grant.orgs[0], "data": grant.data[0]},
+                title="A grant is outside your agreements",
+                page=f"/permits?id={grant.name.id}",
+                command=Message.of("{lepton permit show} {id}", id=grant.name.id[:12]),
+                operation="permits.stop",
+            )
 
 
 def _motions(context: Context) -> Iterator[InboxItem]:
@@ -193,6 +210,7 @@ def _deletions(context: Context) -> Iterator[InboxItem]:
 
 SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "unconfirmed": _unconfirmed,
+    "grant": _outside_grants,
     "join": _outdated,  # Before the approvals, which would otherwise get the old rows.
     **{declared.noun: partial(_proposals, kind) for kind, declared in KINDS.items() if declared.is_proposed},
     "study": _studies,  # Replaces the kind's own entry.
