@@ -29,6 +29,7 @@ from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import builtin_programs
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA, RESULTS
 from node.app.tasks.engines import engine_of
+from node.app.tasks.exemptions import with_exemptions
 from node.app.tasks.file_lists import expand
 from node.app.tasks.generators import generator_warnings
 from node.app.tasks.model_programs import model_source, wrapper
@@ -124,6 +125,9 @@ class TaskFile(BaseModel):
     """Whether to stop the task if its first items and a sample from across the list all fail."""
     tolerance: Annotated[float, Field(ge=0, le=1)] = 1e-6
     """The relative tolerance for numbers when an item is rerun for verification."""
+    unverified_files: list[str] = []
+    """Names or patterns, such as `"*.png"`, of output files that may differ between machines. Verification compares
+    all others byte for byte."""
 
     @field_validator("split", "config", mode="before")
     @classmethod
@@ -179,7 +183,7 @@ def prepare(
         name=program.name,
         source=program.source,
         items=None if isinstance(items, int) else items,
-        config=task_file.config,
+        config=with_exemptions(task_file.config, task_file.program, task_file.unverified_files),
         files=digests,
         parts=parts,
         tolerance=task_file.tolerance,

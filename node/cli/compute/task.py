@@ -419,6 +419,8 @@ def _print_result(context: typer.Context, id_: str, end: TaskResult) -> None:
         typer.echo(f"For the items' output and tracebacks, run: {suggest('task logs')} {id_[:12]}", err=True)
     if end["unreproducible"]:
         print_note("the program is not deterministic, so other members' results were not verified")
+    for warning in end["warnings"]:
+        print_note(f"Warning: {warning}")
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
     summary = f"{end['items']['done']:,} of {counted(end['items']['all'], 'item')} succeeded"
     summary += f", {end['failed']} failed" if end["failed"] else ""

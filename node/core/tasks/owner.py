@@ -1,8 +1,8 @@
 """Decides which results a task's owner collects and verifies, and when its tasks end.
 
 Results are verified by spot check: the owner reruns one item of a range. No result of a runner is accepted before its
-first check. Later ranges are checked only when there is spare capacity, so that a small owner doesn't slow down a large
-task.
+first check, and a rerun that fails doesn't count as one. Later ranges are checked only when there is spare capacity,
+so that a small owner doesn't slow down a large task.
 
 If the first items fail, the owner probes items from across the list, and stops the task only if those fail too.
 """
@@ -29,6 +29,7 @@ PROBES = 5
 ITEMS_FAILED = "items from across the list failed at the task's owner, and none succeeded"
 """The reason on the ledger. The errors may quote data, so they are only in the results."""
 FORBIDDEN = "its owner no longer allows the program"
+NO_SPACE = "its owner has too little free disk space for the results"
 CHECK_SLOTS_DIVISOR = 4
 """Optional checks use at most 1/N of the owner's slots."""
 
@@ -79,13 +80,13 @@ class Owner:
         self._aborted[id_] = why
 
     def record_verdict(
-        self, due: Due, verdict: Verdict | None, retried: tuple[Span, ...] = (), *, had_sample: bool = True
+        self, due: Due, verdict: Verdict | None, retried: tuple[Span, ...] = (), *, was_compared: bool = True
     ) -> None:
         """Record the verdict on a result. None means that the runner did not deliver it; it is requested again.
 
-        `retried` are the items to run again. Without `had_sample`, the result had no successful item to check.
+        `retried` are the items to run again. Without `was_compared`, the runner still needs its first check.
         """
-        if self._collecting.pop(due) and verdict is not None and had_sample:
+        if self._collecting.pop(due) and verdict is not None and was_compared:
             self._checked.add((due.task, due.runner))
         if verdict is None:
             self._absent.add(due.runner)

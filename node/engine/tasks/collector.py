@@ -9,7 +9,6 @@ first, or the daemon can stop. So that no accepted item is lost:
 """
 
 import asyncio
-import json
 import random
 import shutil
 from collections import Counter, defaultdict
@@ -17,12 +16,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
+from node.base.free_space import NoSpace, require_space
 from node.base.jsonreader import JsonArray
 from node.base.ports import BadChunk, LinkError
 from node.base.types import Digest, OrgId
-from node.base.work import FILES_BYTES_MAX, ItemResult, WorkError
+from node.base.work import FILES_BYTES_MAX
 from node.core.tasks import Collect
 from node.core.tasks.attempts import spans_to_retry
 from node.core.tasks.owner import as_reason
@@ -35,21 +34,16 @@ from node.engine.tasks.documents import (
     read_remains,
     read_results,
     results_bytes_max,
-    same,
 )
 from node.engine.tasks.errors import NotPermitted
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import TaskResult, TaskResultFile
 from node.engine.tasks.runner import PoolSpec, RangeRunner
+from node.engine.tasks.spot_checks import Sample, SpotChecker, verified_items
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.tasks import Due, RangeId, Runner, Span, Task, Verdict
 from node.ledger.contracts.tasks.types import AGAIN_MAX
 
-SHOWN_CHARACTERS_MAX = 200
-REPEATS_MIN = 2
-REPEATS_MAX = 30
-REPEATS_S = 10.0
-"""How long to rerun an item before blaming its runner. A random item with few values can repeat by chance."""
 REMAINS_WAIT_S = 5.0
 """How long to ask a runner for its remains. It refuses until it has seen the task's end and stopped its items."""
 REMAINS_POLL_S = 0.25
@@ -68,8 +62,8 @@ class Verification:
     failed: int = 0
     """The number of failed items."""
     retried: tuple[Span, ...] = ()
-    had_sample: bool = True
-    """Whether it had a successful item to check. A true failure says nothing about the runner's values."""
+    was_compared: bool = False
+    """Whether an item succeeded at both members. A failure at either says nothing about the runner's values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,20 +75,12 @@ class _Fault:
 
 
 @dataclass(frozen=True, slots=True)
-class _Sample:
-    """An item of a range to rerun."""
-
-    item: int
-    outcome: Outcome
-
-
-@dataclass(frozen=True, slots=True)
 class _Staged:
     """What stays in memory of a result while it waits to be checked."""
 
     failed: list[int]
-    success: _Sample | None
-    failure: _Sample | None
+    success: Sample | None
+    failure: Sample | None
 
 
 class Collector:
@@ -103,11 +89,10 @@ class Collector:
     def __init__(
         self, org: OrgId, fetcher: Fetcher, inputs: InputStore, task_store: TaskStore, runner: RangeRunner
     ) -> None:
-        self._org = org
         self._fetcher = fetcher
         self._inputs = inputs
         self._task_store = task_store
-        self._runner = runner
+        self._checker = SpotChecker(org, inputs, task_store, runner)
         self._fetching: defaultdict[OrgId, asyncio.Lock] = defaultdict(asyncio.Lock)
         """Fetch one document per runner at a time, to bound memory use."""
         self._absences: Counter[OrgId] = Counter()
@@ -119,7 +104,7 @@ class Collector:
         """Fetch a result, rerun an item if required, store the result if it is valid, and `record` the outcome.
 
         `price_ms` is the price of an item if none is rerun. Returns False, and records nothing, if the runner did not
-        deliver the result, or if its check is forbidden. Raises `OSError`.
+        deliver the result, or if its check is forbidden. Raises `NoSpace`, `OSError`.
         """
         stage = await asyncio.to_thread(self._task_store.new_stage)
         try:
@@ -138,7 +123,7 @@ class Collector:
         """Fetch, verify and store the items that a runner had finished when the task was stopped. Raises `OSError`."""
         due, stage = Due(id_, REMAINS, org), await asyncio.to_thread(self._task_store.new_stage)
         try:
-            with suppress(TimeoutError, NotPermitted):
+            with suppress(TimeoutError, NotPermitted, NoSpace):
                 async with asyncio.timeout(REMAINS_S):
                     await self._collect_remains(due, task, runner, pool, stage)
         except (DocumentError, CorruptSources) as error:
@@ -156,19 +141,14 @@ class Collector:
         if not outcomes or (failed := await self._stage_outcomes(due, outcomes, stage)) is None:
             return
         index = _choose_success(len(outcomes), failed)
-        if index is not None and not await asyncio.to_thread(self._was_checked, due):
+        if index is not None and not await asyncio.to_thread(verified_items, self._task_store, due.task, due.runner):
             outcome = await asyncio.to_thread(_outcome, outcomes, index)
-            sample = _Sample(RangeId(due.task, outcome.start or 0).item, outcome)
-            finding = await self._spot_check(due, task, sample, pool)
-            if isinstance(finding, _Fault):
-                await asyncio.to_thread(self._task_store.keep_fault, due.task, due.runner, as_reason(finding.details))
+            item = RangeId(due.task, outcome.start or 0).item
+            check = await self._checker.check(Sample(due.task, task, due.runner, item, outcome), pool)
+            if check.fault is not None:
+                await asyncio.to_thread(self._task_store.keep_fault, due.task, due.runner, as_reason(check.fault))
                 return
         await asyncio.to_thread(self._task_store.keep_results, RangeId(due.task, REMAINS), due.runner, stage)
-
-    def _was_checked(self, due: Due) -> bool:
-        """A runner's first success is stored only after a check. Blocking."""
-        stored = (one for one in self._task_store.collected(due.task) if one.runner == due.runner)
-        return any(outcome.failure is None for one in stored for outcome in one.outcomes)
 
     async def _ask_for_remains(self, due: Due, bytes_max: int) -> bytes | None:
         """Only over a direct link: the ledger has no digest of them, so a relay could send its own."""
@@ -190,7 +170,7 @@ class Collector:
             return _Fault(INVALID, details)
         attempts = await self._inputs.attempts(due.task, task)
         try:
-            staged = await self._stage_serially(collect, stage)
+            staged = await self._stage_serially(collect, task, stage)
         except (DocumentError, CorruptSources) as error:
             # The parser's error quotes the result, which may have rows.
             details = "" if task.terms.sources else f": {error}"
@@ -204,23 +184,16 @@ class Collector:
             samples.append(staged.failure)
         if staged.success is not None and collect.is_checked:
             samples.append(staged.success)
+        was_compared = False
         for sample in samples:
-            finding = await self._spot_check(due, task, sample, pool)
-            if isinstance(finding, _Fault):
-                return finding
-            price_ms = finding or price_ms
+            check = await self._checker.check(sample, pool)
+            if check.fault is not None:
+                return _Fault(DIFFERENT, check.fault)
+            price_ms = check.item_ms or price_ms
+            was_compared = check.has_succeeded and sample is staged.success
         verdict = Verdict(due.start, due.runner, price_ms, "")
         retried = spans_to_retry(range_id, staged.failed, attempts)
-        return Verification(verdict, len(staged.failed), retried, had_sample=staged.success is not None)
-
-    async def _spot_check(self, due: Due, task: Task, sample: _Sample, pool: PoolSpec) -> _Fault | int | None:
-        """Rerun an item. Returns the fault, or else the item's milliseconds; None if this machine cannot run it."""
-        with suppress(WorkError):
-            (local,) = await self._runner.rerun(due.task, task, sample.item, pool)
-            if (why := await self._find_fault(due, task, sample, local, pool)) is not None:
-                return _Fault(DIFFERENT, f"item {sample.item} {why}")
-            return max(1, round(local.seconds * 1000))
-        return None
+        return Verification(verdict, len(staged.failed), retried, was_compared)
 
     def _commit(self, collect: Collect, finding: Verification | _Fault, stage: Path) -> Verification:
         """Store a valid result. Otherwise, exclude its runner from the task and have its ranges run again. Blocking."""
@@ -234,26 +207,7 @@ class Collector:
         again = self._task_store.ranges_of(due.task, due.runner)[:AGAIN_MAX]
         return Verification(Verdict(due.start, due.runner, 0, reason, tuple(again)))
 
-    async def _find_fault(self, due: Due, task: Task, sample: _Sample, local: ItemResult, pool: PoolSpec) -> str | None:
-        """Why the runner's outcome is wrong; None if it is right, or if this member cannot reproduce its own."""
-        tolerance = (await self._inputs.get(due.task, task)).tolerance
-        why = await asyncio.to_thread(self._difference, due.runner, local, sample.outcome, tolerance)
-        if why is None:
-            return None
-        # A new process shows randomness drawn at import, and several runs in it show state kept between items.
-        repeats = max(REPEATS_MIN, min(REPEATS_MAX, int(REPEATS_S / max(local.seconds, 0.001))))
-        repeated = await self._runner.rerun(due.task, task, sample.item, pool, repeats=repeats)
-        values = [result.value for result in repeated if result.failure is None]
-        if await asyncio.to_thread(lambda: all(same(local.value, value, tolerance) for value in values)):
-            if len(values) == len(repeated):
-                return why
-            if sample.outcome.failure is not None:
-                # The item is flaky here too, which confirms the runner's failure. No value is in doubt.
-                return None
-        await asyncio.to_thread(self._task_store.mark_unreproducible, due.task)
-        return None
-
-    async def _stage_serially(self, collect: Collect, stage: Path) -> _Staged | None:
+    async def _stage_serially(self, collect: Collect, task: Task, stage: Path) -> _Staged | None:
         """Stage a result, one at a time for each runner.
 
         Returns None if the runner failed to deliver this result, or an earlier one while this call was queued.
@@ -263,11 +217,11 @@ class Collector:
         async with self._fetching[runner]:
             if self._absences[runner] != absences:
                 return None
-            staged = await self._stage(collect, stage)
+            staged = await self._stage(collect, task, stage)
             self._absences[runner] += staged is None
             return staged
 
-    async def _stage(self, collect: Collect, stage: Path) -> _Staged | None:
+    async def _stage(self, collect: Collect, task: Task, stage: Path) -> _Staged | None:
         """Fetch a result with its files into the folder. Raises `DocumentError`, `CorruptSources`, `OSError`."""
         due = collect.due
         piece = File(TaskResult(due.task, due.start), collect.result, results_bytes_max(collect.count))
@@ -277,7 +231,7 @@ class Collector:
         failed = await self._stage_outcomes(due, outcomes, stage)
         if failed is None:
             return None
-        return await asyncio.to_thread(_with_samples, RangeId(due.task, due.start).item, outcomes, failed)
+        return await asyncio.to_thread(_with_samples, due, task, outcomes, failed)
 
     async def _stage_outcomes(self, due: Due, outcomes: JsonArray[Outcome], stage: Path) -> list[int] | None:
         """Stage outcomes and their files. Returns the failed ones' indexes, or None if a file was not delivered."""
@@ -285,18 +239,9 @@ class Collector:
         for index in with_files:
             if not await self._fetch_files(due, index, await asyncio.to_thread(_outcome, outcomes, index), stage):
                 return None
+        await asyncio.to_thread(require_space, stage, len(outcomes.text))
         await asyncio.to_thread(self._task_store.stage_results, stage, due.runner, outcomes)
         return failed
-
-    def _difference(self, runner: OrgId, local: ItemResult, remote: Outcome, tolerance: float) -> str | None:
-        """Describe how two results of an item differ. None if they match or the item failed here."""
-        if local.failure is not None:
-            return None
-        if remote.failure is not None:
-            return f"failed at {runner} ({remote.failure[:SHOWN_CHARACTERS_MAX]}) but succeeded at {self._org}"
-        if same(local.value, remote.value, tolerance):
-            return None
-        return f"returned {_truncated(remote.value)} at {runner} but {_truncated(local.value)} at {self._org}"
 
     async def _fetch(self, piece: Piece, runner: OrgId) -> bool:
         """Returns whether the runner delivered the piece. Raises `CorruptSources`, `OSError`."""
@@ -323,15 +268,17 @@ class Collector:
                 return False
             content = piece.content
             left_bytes -= len(content)
+            await asyncio.to_thread(require_space, stage, len(content))
             await asyncio.to_thread(self._task_store.stage_file, stage, index, name, content)
         return True
 
 
-def _with_samples(first_item: int, outcomes: JsonArray[Outcome], failed: list[int]) -> _Staged:
+def _with_samples(due: Due, task: Task, outcomes: JsonArray[Outcome], failed: list[int]) -> _Staged:
     """Draw one successful and one failed item. Blocking."""
+    first_item = RangeId(due.task, due.start).item
 
-    def sample(index: int | None) -> _Sample | None:
-        return None if index is None else _Sample(first_item + index, outcomes[index])
+    def sample(index: int | None) -> Sample | None:
+        return None if index is None else Sample(due.task, task, due.runner, first_item + index, outcomes[index])
 
     success = sample(_choose_success(len(outcomes), failed))
     failure = sample(random.choice(failed) if failed else None)
@@ -357,9 +304,3 @@ def _classify(outcomes: JsonArray[Outcome]) -> tuple[list[int], list[int]]:
 
 def _outcome(outcomes: JsonArray[Outcome], index: int) -> Outcome:
     return outcomes[index]
-
-
-def _truncated(value: Any) -> str:
-    """A value as JSON, truncated for use in a message."""
-    text = json.dumps(value)
-    return text if len(text) <= SHOWN_CHARACTERS_MAX else f"{text[:SHOWN_CHARACTERS_MAX]}…"

@@ -42,6 +42,8 @@ SALT_CHARACTERS = 64
 """128 bits, as JSON whitespace."""
 REMAINS = ATTEMPTS_MAX * ITEMS_MAX
 """Stands for a range's start in requests for the items that a runner had finished when the task was stopped."""
+UNVERIFIED_FILES = "lepton_unverified_files"
+"""A key of `config`. Only the owner reads it, but runners up to 0.7.0 would reject a new field of the document."""
 _FIRST_FIELDS = {"name", "source", "items", "config", "files", "parts", "tolerance"}
 """The inputs of version 1. Release 0.6.0 rejects any other key."""
 
@@ -97,6 +99,12 @@ class Inputs(_Model):
     def program(self) -> WorkProgram:
         """The program, ready to run."""
         return WorkProgram(self.name, self.source)
+
+    @property
+    def unverified_files(self) -> list[str]:
+        """The patterns of the output files that may differ between machines."""
+        patterns = self.config.get(UNVERIFIED_FILES)
+        return list(map(str, patterns)) if isinstance(patterns, list) else []
 
     def files_of(self, start: int, count: int) -> dict[str, str]:
         """The files that these items need."""

@@ -14,12 +14,13 @@ from typing import Any
 
 from node.base.codec import encode
 from node.base.crypto.task_files import task_key
+from node.base.free_space import NoSpace
 from node.base.ports import Writes
 from node.base.types import Digest, Height, data_owner
 from node.base.work import WorkError
 from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, Probe, RunRange, Submission, Worker, pools
 from node.core.tasks.attempts import spans_to_retry
-from node.core.tasks.owner import FORBIDDEN, ITEMS_FAILED, as_reason
+from node.core.tasks.owner import FORBIDDEN, ITEMS_FAILED, NO_SPACE, as_reason
 from node.engine.capability import Capability
 from node.engine.exchange import CorruptSources
 from node.engine.tasks.capacity import CapacityTracker
@@ -49,7 +50,7 @@ SWEEP_S = 3_600.0
 RETRY_S = 5.0
 """The delay before retrying a runner that did not deliver a result."""
 RELOAD_MS = 300_000
-"""How long a lender declines a task whose program it could not load, before it tries again."""
+"""How long a lender declines a task that it could not load or store, before it tries again."""
 REMAINS_MS = 900_000
 """How long a lender keeps the finished items of a stopped task for its owner."""
 
@@ -107,7 +108,7 @@ class TaskEngine(Capability):
         self._broken: set[Digest] = set()
         """Tasks that are declined because deciding about them raised an error."""
         self._unloadable: dict[Digest, tuple[str, int]] = {}
-        """Tasks whose program could not be loaded here, with the reason and the time."""
+        """Tasks that could not be loaded or stored here, with the reason and the time."""
         self._unfit: dict[str, str] = {}
         """The waiting tasks whose items the cluster cannot run, with the reasons."""
 
@@ -307,7 +308,10 @@ class TaskEngine(Capability):
             task, price_ms = tasks.task(book, id_), tasks.progress(book, id_).item_ms
             assert task is not None, "a result belongs to a task"
             record = partial(self._record, effect)
-            is_recorded = await self._collector.verify(effect, task, price_ms, _pool_spec(own), record)
+            try:
+                is_recorded = await self._collector.verify(effect, task, price_ms, _pool_spec(own), record)
+            except NoSpace:
+                self._owner.abort(id_, NO_SPACE)
         if is_recorded:
             return
         if attempt.has_failed:
@@ -321,7 +325,7 @@ class TaskEngine(Capability):
         due, verdict = effect.due, verification.verdict
         if not verdict.fault:
             self._owner.record_items(due.task, count=effect.count, failed=verification.failed)
-        self._owner.record_verdict(due, verdict, verification.retried, had_sample=verification.had_sample)
+        self._owner.record_verdict(due, verdict, verification.retried, was_compared=verification.was_compared)
         self._wake()
 
     async def _probe(self, effect: Probe, own: Pool) -> None:
@@ -415,7 +419,11 @@ class TaskEngine(Capability):
     async def _fetch_for_review(self, id_: Digest, task: Task) -> None:
         """Fetch a program so that the operator can review and approve it."""
         with isolate_errors(id_), suppress(DocumentError, CorruptSources):
-            await self._inputs.get(id_, task)
+            while True:
+                with suppress(NoSpace):
+                    await self._inputs.get(id_, task)
+                    return
+                await asyncio.sleep(RELOAD_MS / 1000)
 
     def _pools(self, now_ms: int) -> list[Pool]:
         return pools(self._state, self._org, self._capacity.total, time_ms=now_ms)

@@ -20,6 +20,7 @@ from node.engine.tasks.items import Tally, begin_retry, conclude, lineage_of, wi
 from node.engine.tasks.journal import gather_remains, has_remains
 from node.engine.tasks.redaction import redacted
 from node.engine.tasks.runner import PoolSpec, RangeRunner
+from node.engine.tasks.spot_checks import lenders_in, verification_summary
 from node.engine.tasks.store import COMBINE, TaskStore
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import view
@@ -68,7 +69,7 @@ class Finisher:
             "failures": tally.failures,
             "runners": dict(tally.runners),
             "left_out": await asyncio.to_thread(self.task_store.with_faults, id_, dict(refusals(book, id_))),
-            "unreproducible": await asyncio.to_thread(self._is_unreproducible, id_),
+            **await asyncio.to_thread(verification_summary, self.task_store, id_, lenders_in(tally, task)),
         }
         has_succeeded = progress.state is TaskState.DONE and tally.done == total and failure is None
         if not has_succeeded and await self._can_be_retried(id_, task):
@@ -157,9 +158,6 @@ class Finisher:
         with suppress(DocumentError):
             return (await self.inputs.get(id_, task)).version >= 2
         return False
-
-    def _is_unreproducible(self, id_: Digest) -> bool:
-        return any(map(self.task_store.is_unreproducible, with_earlier(self.task_store, id_)))
 
     async def _delete_inputs(self, id_: Digest, task: Task) -> None:
         """Delete the inputs of a task that has succeeded, and of those that it has completed."""

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+from node.base.free_space import NoSpace, require_space
 from node.base.types import Digest, OrgId
 from node.engine.exchange import Fetcher, File, Search
 from node.engine.tasks.documents import (
@@ -55,6 +56,8 @@ class InputStore:
         self._digests: dict[_Key, frozenset[str]] = {}
         self._reading: defaultdict[OrgId, asyncio.Lock] = defaultdict(asyncio.Lock)
         """Read one document per owner at a time, to bound memory use."""
+        self._storing = asyncio.Lock()
+        """Store one input at a time, so that each check of the free space sees the earlier ones."""
 
     async def get(self, id_: Digest, task: Task) -> Inputs:
         """The document of a task. Raises `DocumentError`, `OSError`, `CorruptSources`."""
@@ -80,17 +83,21 @@ class InputStore:
     async def files(self, id_: Digest, task: Task, start: int, count: int) -> AsyncIterator[Mapping[str, Path]]:
         """Decrypted copies of the files that these items need, by name. Only those of all items outlast the context.
 
-        Raises `DocumentError`, `OSError`, `CorruptSources`.
+        Raises `DocumentError`, `NoSpace`, `OSError`, `CorruptSources`.
         """
         inputs = await self.get(id_, task)
         wanted = inputs.files_of(start, count)
         used = Counter((id_, digest) for digest in wanted.values())
+        kept = set(inputs.files_of(0, 0).values())
         self._readers += used
         try:
             yield await self._copied(id_, task, wanted)
+        except NoSpace:
+            kept.clear()
+            raise
         finally:
             self._readers -= used
-            for digest in set(wanted.values()).difference(inputs.files_of(0, 0).values()):
+            for digest in set(wanted.values()) - kept:
                 self._drop_if_unused(id_, digest)
 
     def digests(self, id_: Digest) -> frozenset[str]:
@@ -113,13 +120,23 @@ class InputStore:
     def _drop_if_unused(self, id_: Digest, digest: str) -> None:
         if not self._readers[id_, digest]:
             self._copies.drop(id_, digest)
+            self._task_store.received(id_, digest).unlink(missing_ok=True)
+
+    @asynccontextmanager
+    async def _space_for(self, task: Task, content: bytes) -> AsyncIterator[None]:
+        """The context in which to store an input. Raises `NoSpace` if it is another member's, and doesn't fit."""
+        async with self._storing:
+            if task.owner != self._org:
+                await asyncio.to_thread(require_space, self._task_store.folder, len(content))
+            yield
 
     async def _copied(self, id_: Digest, task: Task, wanted: Mapping[str, str]) -> dict[str, Path]:
         paths, size = {}, 0
         for name, digest in wanted.items():
             if (path := self._copies.get(id_, digest)) is None:
                 content = await self._content(id_, task, Digest(bytes.fromhex(digest)), INPUT_FILE_BYTES_MAX)
-                path = await asyncio.to_thread(self._copies.put, id_, digest, content)
+                async with self._space_for(task, content):
+                    path = await asyncio.to_thread(self._copies.put, id_, digest, content)
             paths[name] = path
             size += path.stat().st_size
             if size > INPUT_FILES_BYTES_MAX:
@@ -149,7 +166,8 @@ class InputStore:
         piece = File(TaskInput(id_, digest), digest, bytes_max)
         await self._fetcher.fetch(Search(piece, lambda: [task.owner]))
         content = await asyncio.to_thread(lambda: piece.content)
-        await asyncio.to_thread(self._task_store.keep_received, id_, digest.hex(), content)
+        async with self._space_for(task, content):
+            await asyncio.to_thread(self._task_store.keep_received, id_, digest.hex(), content)
         return content
 
     def _own_content(self, id_: Digest, task: Task, digest: Digest) -> bytes:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Protocol
 
 from node.base.crypto import digest
+from node.base.free_space import NoSpace, available_bytes
 from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.base.work import FILES_BYTES_MAX, ItemResult, Resources, WorkEngine, WorkError, WorkRange, without_details
@@ -22,6 +23,7 @@ from node.engine.tasks.documents import (
     DocumentError,
     Inputs,
     Outcome,
+    outcome,
     read_results,
     without_time,
     write_results,
@@ -44,6 +46,8 @@ ITEMS_BYTES_MAX = 4 << 20
 """The items of a range are parsed together up to this size, and otherwise one by one."""
 FAILURES_CHARACTERS_MAX = 1 << 20
 """When a whole range fails, the maximum total length of its items' failure messages."""
+NO_SPACE = "It has too little free disk space."
+"""The reason on the ledger."""
 _IMPORT_ERROR = re.compile(r"(The program failed in [^:]*: \w+)(: No module named '(\w+)[\w.]*')?")
 
 
@@ -138,7 +142,7 @@ class RangeRunner:
             await asyncio.sleep(POLL_S)
         return None
 
-    async def rerun(self, id_: Digest, task: Task, item: int, pool: PoolSpec, *, repeats: int = 0) -> list[ItemResult]:
+    async def rerun(self, id_: Digest, task: Task, item: int, pool: PoolSpec, *, repeats: int = 0) -> list[Outcome]:
         """Run one item without storing its result: once, or `repeats` times in a new process.
 
         Raises `WorkError`, `NotPermitted`.
@@ -158,7 +162,12 @@ class RangeRunner:
                 seed=_seed(id_, task, item),
                 is_repeat=repeats > 0,
             )
-            return await self._results(work, task, inputs, pool)
+            results = await self._results(work, task, inputs, pool)
+            return [await asyncio.to_thread(self._with_digests, result, Path(folder)) for result in results]
+
+    def _with_digests(self, result: ItemResult, out: Path) -> Outcome:
+        folder = out / str(result.index)
+        return outcome(result, {name: self._task_store.cipher.digest(folder / name) for name in result.files})
 
     async def combine(self, id_: Digest, task: Task, values: Path, pool: PoolSpec) -> ItemResult:
         """Run the program's `combine` on `values`: see `WorkRange.data`.
@@ -219,13 +228,17 @@ class RangeRunner:
     async def _while_permitted(
         self, range_: RangeId, task: Task, work: Coroutine[None, None, list[Outcome]]
     ) -> list[Outcome] | None:
-        """Run `work`. As soon as the range is not permitted, cancel it and return None."""
+        """Run `work`. As soon as the range is not permitted, cancel it and return None. Raises `CannotRun`."""
         running = asyncio.create_task(work)
         try:
             while not running.done():
                 await asyncio.wait((running,), timeout=POLL_S)
                 self._require_permission(range_, task)
             return running.result()
+        except NoSpace as error:
+            self._log(f"declined task {range_.task.hex()[:12]}: {error}")
+            await asyncio.to_thread(self._task_store.forget_run, range_)
+            raise CannotRun(NO_SPACE) from error
         except NotPermitted as refusal:
             self._log(f"stopped running task {range_.task.hex()[:12]}: {refusal}")
             return None
@@ -242,7 +255,7 @@ class RangeRunner:
     ) -> list[Outcome]:
         """Run the items that have no stored outcome, and return all. An error that prevents that fails those items.
 
-        Raises `NotPermitted`, `CannotRun`, `OSError`.
+        Raises `NotPermitted`, `CannotRun`, `NoSpace`, `OSError`.
         """
         # An outcome on data is stored only when it is fit to leave, or held for review.
         journal = ItemJournal(self._task_store, range_, is_stored=not task.terms.sources)
@@ -252,6 +265,8 @@ class RangeRunner:
             while not running.done():
                 await asyncio.wait((running,), timeout=FLUSH_S)
                 await _flush(journal)
+                if task.owner != self._org and not await asyncio.to_thread(available_bytes, self._task_store.folder):
+                    raise NoSpace(f"the disk of {self._task_store.folder} is nearly full")
             running.result()
         except (DocumentError, LearnerError, CorruptSources, WorkError) as error:
             await _flush(journal)

@@ -4,7 +4,7 @@ Files with content are encrypted, except for `plain/` and a task's `items.jsonl`
 
     inputs/                          the inputs of this member's tasks: see `own_inputs`
     origins/<sha256>                 the sizes and digests of the files behind a document, before any was split
-    received/<task>/<sha256>         the inputs of a task that runs here, until it ends
+    received/<task>/<sha256>         the inputs of a task that runs here, until the task or their one item ends
     plain/                           their decrypted copies that don't fit into memory: see `plain_copies`
     runs/<task>-<start>/journal      the outcomes of the items of a running range, as they end
     runs/<task>-<start>/result       the results of a range that ran here, until the task's owner has verified them
@@ -19,6 +19,8 @@ Files with content are encrypted, except for `plain/` and a task's `items.jsonl`
     results/<task>/ranges/<name>/    the files of those results by index, until the task has ended
     results/<task>/faults/<org>      why this runner's result was rejected; it may quote values
     results/<task>/unreproducible    exists if an item gave different results when it was repeated here
+    results/<task>/verified/<org>/   a file for each item of this runner that was verified: see `spot_checks`
+    results/<task>/unverified-files  the names of the files that differed in those items
     results/<task>/retry             the earlier task whose missing items this one runs, and their numbers
     results/<task>/retryable         the SHA-256 of the inputs document, while that is kept for a retry
     results/<task>/items.jsonl       each item's final outcome
@@ -369,7 +371,7 @@ class TaskStore:
         except FileNotFoundError:
             return None
         # Files of earlier releases lack these keys.
-        return with_verdict({"unreproducible": False, **result})
+        return with_verdict({"unreproducible": False, "verified": {}, "unverified_files": [], **result})
 
     def begin(self, task: Digest) -> None:
         """Create a task's results folder, unless it was purged."""
