@@ -420,7 +420,7 @@ def _print_result(context: typer.Context, id_: str, end: TaskResult) -> None:
     if end["unreproducible"]:
         print_note("the program is not deterministic, so other members' results were not verified")
     for warning in end["warnings"]:
-        print_note(f"Warning: {warning}")
+        print_note(f"WARNING: {warning}")
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
     summary = f"{end['items']['done']:,} of {counted(end['items']['all'], 'item')} succeeded"
     summary += f", {end['failed']} failed" if end["failed"] else ""
