@@ -3,6 +3,7 @@
 import builtins
 import json
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from importlib import import_module
 from pathlib import Path
@@ -11,13 +12,15 @@ from typing import TYPE_CHECKING, Any, cast
 from node.api.arguments import check_reason
 from node.api.compute.archive import archive_name, write_archive
 from node.api.compute.held_results import to_review
-from node.api.compute.stores import task_store_of
+from node.api.compute.stores import submissions_of, task_store_of
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.oversight.comments import commenting
 from node.api.oversight.signing_off import sign
 from node.api.session import Session, run_in_thread
 from node.api.shapes import ItemLog, Task, TaskResult
+from node.app.consent.entries.task_approvals import binding
 from node.app.consent.lifecycle.sign_off import SignOff
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.creation import member_passphrase
 from node.app.folder.first_approvals import Decision, FirstApprovals
@@ -29,6 +32,7 @@ from node.base.atomic_files import atomic_write
 from node.base.messages import Message
 from node.base.sandbox.extra_files import digest_of
 from node.base.types import Digest, data_owner
+from node.core.permits import Name
 from node.edge.rpc import DaemonRefused, Outcome, topics
 from node.edge.rpc.actor import caller
 from node.edge.rpc.compute_shapes import LedgerLending, LedgerTask, Submission
@@ -131,10 +135,10 @@ class Tasks:
 
         spec = await run_in_thread(lambda: staged_task(file, source, uploads))
         await require_sandbox(self._session)
-        await run_in_thread(lambda: require_approval(self._session, file, spec))
-        return await self._run(file, spec, is_remote=True)
+        approval = await require_approval(self._session, file, spec)
+        return await self._run(file, spec, is_remote=True, approval=approval)
 
-    async def _run(self, path: Path, spec: "TaskFile", *, is_remote: bool) -> Outcome:
+    async def _run(self, path: Path, spec: "TaskFile", *, is_remote: bool, approval: Name | None = None) -> Outcome:
         # Imported lazily: loads pyarrow.
         from node.app.tasks.taskfile import prepare
 
@@ -147,6 +151,7 @@ class Tasks:
                 session.folder, path, spec, grant_ids, inputs, protocol, warnings.append, is_remote=is_remote
             ),
             is_remote=is_remote,
+            approval=approval,
         )
         for warning in warnings:
             session.say(warning)
@@ -214,15 +219,20 @@ class Tasks:
             grant_ids[data] = None if basis is None else Digest(bytes.fromhex(basis))
         return grant_ids
 
-    async def _propose(self, prepare: Callable[[NewInputs], Propose], *, is_remote: bool) -> Outcome:
+    async def _propose(
+        self, prepare: Callable[[NewInputs], Propose], *, is_remote: bool, approval: Name | None = None
+    ) -> Outcome:
         """Store a task's inputs with `prepare`, which blocks, and submit it. A refusal deletes them."""
         session = self._session
-        inputs = await run_in_thread(lambda: NewInputs.encrypted(session.folder))
-        may_run = False
+        inputs = await run_in_thread(lambda: NewInputs.encrypted(session.folder, is_unique=approval is not None))
+        may_run, stack = False, ExitStack()
         try:
+            await run_in_thread(lambda: stack.enter_context(self._task_store.inputs.proposing()))
             terms = await run_in_thread(lambda: prepare(inputs))
             if is_remote:
                 await run_in_thread(lambda: Submissions(Folder(session.folder)).mark_remote(terms.inputs))
+            if approval is not None:
+                await run_in_thread(lambda: journal_of(Folder(session.folder)).append(binding(approval, terms.inputs)))
             if not terms.sources:
                 await self._require_machine(session.settings.org, terms.needs)
             # Without an answer, the proposal may still reach the ledger.
@@ -232,8 +242,9 @@ class Tasks:
             may_run = isinstance(error, NotAccepted) and not error.outcome.final
             raise
         finally:
-            if not may_run:
-                await run_in_thread(inputs.discard)
+            with stack:
+                if not may_run:
+                    await run_in_thread(inputs.discard)
 
     async def sharing(self, file: Path | str) -> Sharing:
         """Return the files that `run` would share for this task file, and their recipients."""
@@ -246,12 +257,12 @@ class Tasks:
 
     async def submissions(self) -> builtins.list[Submission]:
         """List the tasks of remote users that wait for an approver, oldest first, with their programs."""
-        return await run_in_thread(Submissions(Folder(self._session.folder)).waiting)
+        return await run_in_thread(submissions_of(self._session).waiting)
 
     async def approve(self, submission: str) -> Outcome:
-        """Allow the program of one of `submissions`, and one run on this member's data sets that it names.
+        """Allow the program of one of `submissions`, and one run on the versions of this member's data that it names.
 
-        Its user then runs the task again. There is no transaction.
+        That run is a permit, which `permits.stop` can end. Its user then runs the task again. There is no transaction.
         """
         # Imported lazily: loads the training engine.
         from node.api.compute.approving import approve
@@ -259,7 +270,7 @@ class Tasks:
         return await run_in_thread(lambda: approve(self._session, submission))
 
     async def refuse(self, submission: str) -> Outcome:
-        """Remove one of `submissions`. There is no transaction."""
+        """Remove one of `submissions`, or take back its approval. There is no transaction."""
         # Imported lazily: loads the training engine.
         from node.api.compute.approving import refuse
 

@@ -13,6 +13,7 @@ import pytest
 from node.app.consent.datasets.lineage import record_exclusion
 from node.app.consent.entries.following import follow_permit
 from node.app.consent.entries.shown import Shown, budget_permit
+from node.app.consent.entries.task_approvals import ApprovalTerms, ApprovedVersion, new_approval
 from node.app.daemon.job_files import JobFileRequest
 from node.app.daemon.linkages.channel import MessageRequest
 from node.app.tasks.taskfile import prepare, read_task_file
@@ -21,7 +22,7 @@ from node.base.deferral import Deferred
 from node.base.errors import ExplainedError
 from node.base.ml.ports import LearnerError
 from node.base.ports import BulkRefused
-from node.core.permits import Kind, Name, Refusal
+from node.core.permits import Kind, Name, Output, Refusal
 from node.edge.vault.exclusions import Exclusions
 from node.engine.exchange.requests import Ask
 from node.engine.loop import SubmissionRefused
@@ -108,6 +109,12 @@ async def permit_every_kind(net, copy):
     terms = task_with(cluster["m1"], copy)
     task = await say(cluster, "m1", "tasks", "propose", terms)
     exits[Name.of(Kind.TASK, task)] = serving(TaskInput(task, terms.inputs))
+
+    version = ApprovedVersion(COHORT, 1, held_vault(cluster["m1"]).records.version("cohort").root)
+    run = new_approval(m1.journal.read(), "0" * 64, "task", ApprovalTerms("ana", CHANGE, (version,)), expires_ms)
+    m1.journal.append(run)
+    gate = m1._task_exits.gate
+    exits[run.name] = lambda: gate.why_not(gate.use(run.name, run.terms, Output.FILE))
 
     call, digest = job_with(copy)
     proposed = await say(cluster, "m1", "training", *call)

@@ -2,14 +2,15 @@
 
 - The server opens no path that the user names. The task's files are the user's uploads.
 - The program needs the sandbox, and the same approval as another member's.
-- A task on this member's own data sets needs an approver each time.
+- A task on this member's own data sets needs an approver each time, who sees their versions and the uploads.
+- Nothing here parses the program.
 """
 
 import hashlib
 import json
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -17,15 +18,19 @@ from typing import Final
 from pydantic import ValidationError
 
 from node.api.arguments import require_none
+from node.api.compute.stores import submissions_of
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.authoring.files.checks.values import text_problems
 from node.app.authoring.files.job_proposal import JobFileError
 from node.app.authoring.files.jobfile import read_job_file
 from node.app.authoring.files.program_table import ProgramTable
+from node.app.consent.entries.task_approvals import ApprovedVersion, unused_approval
 from node.app.consent.lifecycle.sign_off import person_of
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.first_approvals import Proposers
 from node.app.folder.settings import Folder
+from node.app.folder.vaults import write_private
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import KINDS
 from node.app.tasks.model_programs import WRAPPED
@@ -35,10 +40,12 @@ from node.app.tasks.taskfile import ROWS, TaskFile, read_task_file, task_program
 from node.base.messages import Message
 from node.base.sandbox.bundle import SOURCE_BYTES_MAX, require_reviewable
 from node.base.sandbox.extra_files import digest_of
-from node.base.types import data_owner
+from node.base.types import Digest, data_owner
 from node.base.work import WorkProgram, plain_file_name
+from node.core.permits import Name
 from node.edge.rpc.actor import caller
 from node.edge.rpc.compute_shapes import Submission
+from node.edge.vault.records import Records
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.tasks import Propose
@@ -46,6 +53,8 @@ from node.ledger.contracts.tasks.types import DATA_MAX, NAME_CHARACTERS_MAX
 
 CONFIG_CHARACTERS_MAX: Final = 10_000
 """An approver reads the `config` of a task on this member's data."""
+TEXTS_BYTES_MAX: Final = 1 << 20
+"""The total size of the uploads that an approver gets to read. The smallest come first."""
 
 
 def staged_task(path: Path, source: str, uploads: Sequence[Path]) -> TaskFile:
@@ -94,17 +103,28 @@ async def check_retry(session: Session, rest: Propose) -> bool:
     return True
 
 
-def require_approval(session: Session, path: Path, spec: TaskFile) -> None:
-    """Raise `InvalidArgument` if the task needs an approver, and list it for them. Blocking."""
+async def require_approval(session: Session, path: Path, spec: TaskFile) -> Name | None:
+    """The approval under which a task runs on this member's data; None if it names none of that.
+
+    Raises `InvalidArgument` if the task needs an approver, and lists it for them.
+    """
+    own_data = [data for data in spec.data if data_owner(data) == session.settings.org]
+    roots = {data: Digest(bytes.fromhex((await session.data_set(data))["commitment"])) for data in own_data}
+    return await run_in_thread(lambda: _require_approval(session, path, spec, roots))
+
+
+def _require_approval(session: Session, path: Path, spec: TaskFile, roots: Mapping[str, Digest]) -> Name | None:
     folder = Folder(session.folder)
     program = task_program(session.folder, path, spec.program, [Path(name) for name in spec.files])
     require_reviewable(program.source)
-    submission, submissions = _submission(spec, program, session.settings.org), Submissions(folder)
+    versions = [_version(session, data, root) for data, root in roots.items()]
+    submission, submissions = _submission(spec, program, versions), submissions_of(session)
     id_, own_data = submission["id"], submission["own_data"]
     is_allowed = may_run(Programs(folder), program.digest, on_data=bool(spec.data))
-    if is_allowed and (not own_data or submissions.use_approval(id_)):
+    approval = unused_approval(journal_of(folder).read(), id_, time.time_ns() // 1_000_000)
+    if is_allowed and (approval is not None or not own_data):
         submissions.remove(id_)
-        return
+        return None if approval is None else approval.name
     if own_data:
         Proposers(folder).put(bytes.fromhex(id_), person_of(caller()))
     submissions.put(submission)
@@ -113,7 +133,7 @@ def require_approval(session: Session, path: Path, spec: TaskFile) -> None:
             "task-not-approved",
             "the task has not started, because {reason}. An approver can review it with {lepton task approve} {id}. "
             "Then run the same task again",
-            reason=f"each task on {', '.join(own_data)} needs approval"
+            reason=f"each task on {', '.join(own_data)} needs approval, for the latest version"
             if own_data
             else "its program is not allowed yet",
             id=id_[:12],
@@ -121,8 +141,17 @@ def require_approval(session: Session, path: Path, spec: TaskFile) -> None:
     )
 
 
-def _submission(spec: TaskFile, program: WorkProgram, org: str) -> Submission:
-    own_data = [data for data in spec.data if data_owner(data) == org]
+def _version(session: Session, data: str, root: Digest) -> ApprovedVersion:
+    """Its number is the vault's, because a forged ledger could give any version the number of another."""
+    records = Records(Folder(session.folder).vault, session.settings.org_id, write_private)
+    if (version := records.find(data.partition("/")[2], root)) is None:
+        raise InvalidArgument(f"the latest version of {data} is not in this member's vault; ask an admin to add it")
+    return ApprovedVersion(data, version.number, root)
+
+
+def _submission(spec: TaskFile, program: WorkProgram, versions: Sequence[ApprovedVersion]) -> Submission:
+    own_data = [version.data for version in versions]
+    fingerprints = {version.data: version.root.hex() for version in versions}
     config = json.dumps(spec.config) if own_data else ""
     if len(config) > CONFIG_CHARACTERS_MAX:
         raise InvalidArgument(f"an approver must read `config`, so it can have {CONFIG_CHARACTERS_MAX:,} characters")
@@ -130,7 +159,9 @@ def _submission(spec: TaskFile, program: WorkProgram, org: str) -> Submission:
     terms = spec.model_dump_json(exclude={"files"})
     user = caller().name
     return {
-        "id": hashlib.sha256(json.dumps([user, program.digest, terms, files]).encode()).hexdigest(),
+        "id": hashlib.sha256(
+            json.dumps([user, program.digest, terms, files, *fingerprints.values()]).encode()
+        ).hexdigest(),
         "user": user,
         "name": spec.name or program.name,
         "since_ms": time.time_ns() // 1_000_000,
@@ -141,7 +172,24 @@ def _submission(spec: TaskFile, program: WorkProgram, org: str) -> Submission:
         "purpose": spec.purpose,
         "config": config,
         "files": files,
+        "versions": {version.data: version.number for version in versions},
+        "fingerprints": fingerprints,
+        "texts": _texts(map(Path, spec.files)) if own_data else {},
     }
+
+
+def _texts(uploads: Iterable[Path]) -> dict[str, str]:
+    """The uploads that can be displayed faithfully, by name."""
+    texts, size = {}, 0
+    for upload in sorted(uploads, key=lambda upload: upload.stat().st_size):
+        if size + upload.stat().st_size > TEXTS_BYTES_MAX:
+            break
+        with suppress(UnicodeDecodeError):
+            text = upload.read_bytes().decode("utf-8-sig").replace("\r\n", "\n")
+            if text.replace("\n", "").replace("\t", "").isprintable():
+                texts[upload.name] = text
+                size += upload.stat().st_size
+    return texts
 
 
 def _stage_program(folder: Path, named: str, source: str) -> str:

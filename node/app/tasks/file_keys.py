@@ -19,12 +19,12 @@ _daemons: dict[Path, DataKeys] = {}
 
 
 @contextmanager
-def providing_keys(folder: Folder, data_keys: DataKeys) -> Iterator[None]:
+def providing_keys(folder: Folder, data_keys: DataKeys) -> Iterator[TaskKeys]:
     """Let this process read the folder's task files while its daemon runs."""
     root = folder.root.resolve()
     _daemons[root] = data_keys
     try:
-        yield
+        yield lambda: [task_key(key) for key in data_keys()]
     finally:
         _daemons.pop(root, None)
 

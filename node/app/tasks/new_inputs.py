@@ -9,23 +9,25 @@ from typing import Self
 
 from node.app.folder.settings import Folder
 from node.edge.storage import read_card
+from node.engine.tasks.documents import salt
 from node.engine.tasks.own_inputs import OwnInputs
 
 
 class NewInputs:
     """Tasks share a file if its content is the same. Methods block, and raise `OSError`."""
 
-    def __init__(self, root: Path, data_key: bytes | None = None) -> None:
-        """The inputs are encrypted to the public `data_key`, if there is one."""
+    def __init__(self, root: Path, data_key: bytes | None = None, *, is_unique: bool = False) -> None:
+        """The inputs are encrypted to the public `data_key`, if there is one. `is_unique` salts their document."""
+        self._is_unique = is_unique
         self._inputs = OwnInputs(Folder(root).tasks)
         self._data_key = data_key
         self._stored: set[Path] = set()
         self._created: dict[Path, tuple[int, int]] = {}
 
     @classmethod
-    def encrypted(cls, root: Path) -> Self:
+    def encrypted(cls, root: Path, *, is_unique: bool = False) -> Self:
         """For the member in `root`, whose card has its data key. Raises `FileError`."""
-        return cls(root, read_card(Folder(root).card).body.data_key)
+        return cls(root, read_card(Folder(root).card).body.data_key, is_unique=is_unique)
 
     def keep(self, content: bytes) -> str:
         """Store an input. Returns its SHA-256 in hexadecimal."""
@@ -36,6 +38,8 @@ class NewInputs:
 
     def keep_document(self, content: bytes, files: Iterable[str]) -> str:
         """Like `keep`, for the document that lists the `files` with these digests."""
+        if self._is_unique:
+            content += salt()
         digest = hashlib.sha256(content).hexdigest()
         if self._data_key is not None:
             self._store(self._inputs.listing(digest), partial(self._inputs.keep_listing, digest, files))

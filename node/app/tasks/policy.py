@@ -7,6 +7,7 @@ from typing import Protocol
 
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.entries.grant_terms import own_terms
+from node.app.consent.entries.task_approvals import approval_for
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
@@ -100,7 +101,11 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
 
 
 def is_forbidden(folder: Folder, task: Task) -> bool:
-    """Whether this is a remote user's task whose program is no longer allowed."""
+    """Whether this is a remote user's task whose program is no longer allowed, or whose approval was stopped."""
+    journal = journal_of(folder).read()
+    approval = approval_for(journal, task.terms.inputs)
+    if approval is not None and journal.stop(approval.name) is not None:
+        return True
     if not Submissions(folder).is_remote(task.terms.inputs):
         return False
     return not may_run(Programs(folder), task.terms.program.hex(), on_data=bool(task.terms.sources))

@@ -1,14 +1,15 @@
 """The tasks of remote users: those that wait for an approver, and those that have started. Below `DIR/tasks/`::
 
-    submissions/waiting/<id>     a `Submission`, as JSON
-    submissions/approved/<id>    empty; the user may run that task once on this member's data
+    submissions/waiting/<id>     a `Submission`, as encrypted JSON
     submissions/started/<sha256> empty; a remote user made the inputs document with this digest
 
-Uploads and items are not kept. The user sends them again after the approval, which holds only if nothing has changed.
+An approval is a permit: see `node.app.consent.entries.task_approvals`. Only what an approver reads is kept. The user
+sends the task again after the approval, which holds only if nothing has changed.
 """
 
+import json
 import re
-import time
+import shutil
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -16,21 +17,23 @@ from typing import Final
 from pydantic import TypeAdapter
 
 from node.app.folder.settings import Folder
+from node.base.crypto.task_files import open_task_file
 from node.base.types import Digest
 from node.edge.rpc.compute_shapes import Submission
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
+from node.engine.tasks.cipher import Cipher, TaskKeys
 
 USER_WAITING_MAX: Final = 16
 """Beyond this, a user's oldest submission is dropped."""
-APPROVAL_S: Final = 7 * 86_400
-"""How long an unused approval holds."""
 _SUBMISSION: Final = TypeAdapter(Submission)
 
 
 class Submissions:
     """One member's records. Methods block, and raise `OSError`."""
 
-    def __init__(self, folder: Folder) -> None:
+    def __init__(self, folder: Folder, keys: TaskKeys = tuple) -> None:
+        """Only the content of waiting submissions needs `keys`."""
+        self._cipher = Cipher(keys)
         self._root = folder.tasks / "submissions"
 
     def waiting_ids(self) -> list[str]:
@@ -42,12 +45,15 @@ class Submissions:
         submissions = []
         for id_ in self.waiting_ids():
             with suppress(FileNotFoundError, ValueError):
-                submissions.append(_SUBMISSION.validate_json((self._root / "waiting" / id_).read_bytes()))
+                stored = open_task_file(self._cipher.keys, (self._root / "waiting" / id_).read_bytes())
+                # Release 0.7.0 stored none of these.
+                fields = {"versions": {}, "fingerprints": {}, "texts": {}, **json.loads(stored)}
+                submissions.append(_SUBMISSION.validate_python(fields))
         return sorted(submissions, key=lambda submission: submission["since_ms"])
 
     def put(self, submission: Submission) -> None:
         """Let a submission wait for an approver."""
-        _write(self._root / "waiting" / submission["id"], _SUBMISSION.dump_json(submission))
+        self._cipher.write(self._root / "waiting" / submission["id"], _SUBMISSION.dump_json(submission))
         own = [other for other in self.waiting() if other["user"] == submission["user"]]
         for oldest in own[:-USER_WAITING_MAX]:
             self.remove(oldest["id"])
@@ -56,19 +62,14 @@ class Submissions:
         """A submission no longer waits."""
         (self._root / "waiting" / id_).unlink(missing_ok=True)
 
-    def approve(self, id_: str) -> None:
-        """Let a submission run once on this member's data."""
-        _write(self._root / "approved" / id_, b"")
-
-    def use_approval(self, id_: str) -> bool:
-        """Whether the submission has a current approval. Only one caller gets it."""
-        path = self._root / "approved" / id_
-        try:
-            approved_s = path.stat().st_mtime
-            path.unlink()
-        except FileNotFoundError:
-            return False
-        return time.time() < approved_s + APPROVAL_S
+    def upgrade(self) -> None:
+        """Let what release 0.7.0 has approved or listed for this member's data lapse, because it names no versions."""
+        shutil.rmtree(self._root / "approved", ignore_errors=True)
+        for submission in self.waiting():
+            if submission["own_data"] and not submission["versions"]:
+                self.remove(submission["id"])
+            else:
+                self._cipher.encrypt(self._root / "waiting" / submission["id"])
 
     def mark_remote(self, inputs: Digest) -> None:
         """Record that a remote user made these inputs, before any task has them."""

@@ -3,7 +3,6 @@
 The task's files are split if requested, and stored in the folder from which the daemon serves them.
 """
 
-import ast
 import asyncio
 import io
 import json
@@ -32,6 +31,7 @@ from node.app.tasks.engines import engine_of
 from node.app.tasks.exemptions import with_exemptions
 from node.app.tasks.file_lists import expand
 from node.app.tasks.generators import generator_warnings
+from node.app.tasks.imports import imported_names
 from node.app.tasks.model_programs import model_source, wrapper
 from node.app.tasks.new_inputs import NewInputs
 from node.app.text.units import duration_ms, size_mb
@@ -377,14 +377,7 @@ def _imported_modules(source: str, files: list[Path]) -> dict[str, str]:
     candidates = {file.stem: file for file in files if file.suffix == ".py"}
     modules, pending = {}, [source]
     while pending and candidates:
-        try:
-            nodes = list(ast.walk(ast.parse(pending.pop())))
-        except (SyntaxError, ValueError):
-            # Running the program reports it, with the line.
-            continue
-        names = {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
-        names |= {node.module or "" for node in nodes if isinstance(node, ast.ImportFrom)}
-        for name in sorted(names & candidates.keys()):
+        for name in sorted(imported_names(pending.pop()) & candidates.keys()):
             modules[f"{name}.py"] = read_text(candidates.pop(name))
             pending.append(modules[f"{name}.py"])
     return modules

@@ -12,7 +12,7 @@ import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress
 
 from node.api import Member, Question
-from node.api.compute.submission_text import find_submission, submission_rows
+from node.api.compute.submission_text import find_submission, submission_rows, unread_files
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
 from node.app.text.terminal import text_column
@@ -223,14 +223,17 @@ def approve(
     submission: Annotated[
         str, typer.Argument(help="The id of a waiting task, or a prefix of it. Default: list them.")
     ] = "",
-    refuse: Annotated[bool, typer.Option("--refuse", help="Remove the task instead.")] = False,
+    refuse: Annotated[
+        bool, typer.Option("--refuse", help="Remove the task instead, or take back its approval.")
+    ] = False,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
     """Review and approve a remote user's task.
 
-    Approving allows its program in any job or task here. If the task names this member's data sets, it may also run on
-    them once. The user then runs the task again. See docs/tasks-remotely.md.
+    Approving allows its program in any job or task here. If the task names this member's data sets, it may also run
+    once on the versions that are shown. That is a permit, which `lepton permit list` shows. The user then runs the task
+    again. See docs/tasks-remotely.md.
 
     Example: lepton task approve 3f9a
     """
@@ -247,9 +250,14 @@ def approve(
         return
     chosen = find_submission(waiting, submission)
     typer.echo(sanitize(chosen["source"]), err=json)
+    for name, content in chosen["texts"].items():
+        typer.echo(sanitize(f"upload {name}:", keep_newlines=False), err=json)
+        for line in content.expandtabs().splitlines():
+            typer.echo(sanitize(f"  | {line}", keep_newlines=False), err=json)
     for label, text in submission_rows(chosen):
         typer.echo(sanitize(f"{label}: {text}", keep_newlines=False), err=json)
     notes = tuple(f"It will read all rows of {data}, and its results can contain them." for data in chosen["own_data"])
+    notes += tuple(f"{name} is not shown, because it is large or not plain text." for name in unread_files(chosen))
     require_confirmation(Question(words="Approve this task, and allow its program?", notes=notes), yes=yes, json=json)
     done = f"Approved. {chosen['user']} can now run the task again."
     # By its full id, so that no other task can take the place of the one that was shown.

@@ -53,6 +53,8 @@ class Kind(enum.IntEnum):
     """This member: other members may run their items on its machines, and lease its capacity."""
     REPEAT = 19
     """The digest of a linkage's terms: the daemon approves its repeats with later versions of one data set."""
+    RUN = 20
+    """A remote user's submission, and how many approvals it had before: one run on certain versions of the data."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,6 +51,7 @@ class Refusal(enum.Enum):
     NO_LINKAGE = "this member's egress policy does not allow linkages"
     OTHER_TERMS = "the ledger's terms differ from those that this member approved"
     OTHER_VERSION = "the grant does not cover that version of the data set; choose another, or request access again"
+    UNAPPROVED_VERSION = "the data set has changed since the task was approved; run it again for a new approval"
     UNSIGNED_KEYS = "this member's permit requires signed job keys, which queries have from protocol version 5"
     OTHER_RECIPIENT = "this member's permit does not name that recipient"
     OTHER_KEY = (

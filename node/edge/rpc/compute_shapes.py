@@ -107,6 +107,12 @@ class Submission(TypedDict):
     """As JSON; empty without `own_data`, because only the program is approved then."""
     files: dict[str, str]
     """The SHA-256 of each upload, by name."""
+    versions: dict[str, int]
+    """The version of each of `own_data` that an approval covers."""
+    fingerprints: dict[str, str]
+    """The fingerprints of those versions."""
+    texts: dict[str, str]
+    """With `own_data`, the uploads that are plain text, by name, up to 1 MiB in all."""
 
 
 class Amount(TypedDict):

@@ -203,8 +203,12 @@ def _read_outcomes(content: bytes, count_max: int) -> JsonArray[Outcome] | None:
 
 def write_results(outcomes: Iterable[Outcome]) -> bytes:
     """The results document of a range. It is salted, because its digest is on the ledger and values can be guessed."""
-    salt = bytes(secrets.choice(b" \t\n\r") for _ in range(SALT_CHARACTERS))
-    return b'{"items":[%s]}%s' % (b",".join(map(Outcome.encode, outcomes)), salt)
+    return b'{"items":[%s]}%s' % (b",".join(map(Outcome.encode, outcomes)), salt())
+
+
+def salt() -> bytes:
+    """Random whitespace for the end of a document."""
+    return bytes(secrets.choice(b" \t\n\r") for _ in range(SALT_CHARACTERS))
 
 
 def without_time(item: Outcome) -> Outcome:

@@ -13,7 +13,7 @@ import hashlib
 import json
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
 from node.base.crypto import SealError, open_sealed_with_any, seal
@@ -97,19 +97,38 @@ class OwnInputs:
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Keep other processes from storing or deleting inputs."""
-        make_private_folder(self._tasks)
-        descriptor = os.open(self._tasks, os.O_RDONLY)
-        try:
-            # Some network file systems cannot lock a folder, and must still run tasks.
-            with suppress(OSError):
-                fcntl.flock(descriptor, fcntl.LOCK_EX)
+        with _locked(self._tasks, fcntl.LOCK_EX):
             yield
-        finally:
-            os.close(descriptor)
+
+    def proposing(self) -> AbstractContextManager[object]:
+        """Keep a purge away from the inputs, until the journal and the ledger show that a new task needs them."""
+        return _locked(self._folder, fcntl.LOCK_SH)
+
+    def purging(self) -> AbstractContextManager[bool]:
+        """Let new proposals wait. It doesn't block, and yields False if a task is being proposed."""
+        return _locked(self._folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def _write(self, path: Path, content: bytes) -> None:
         make_private_folder(self._folder)
         write_atomically(path, content, mode=PRIVATE_MODE)
+
+
+@contextmanager
+def _locked(folder: Path, operation: int) -> Iterator[bool]:
+    """Yields False if the operation doesn't wait, and the lock is taken."""
+    make_private_folder(folder)
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        is_free = True
+        try:
+            fcntl.flock(descriptor, operation)
+        except BlockingIOError:
+            is_free = False
+        except OSError:
+            pass  # Some network file systems cannot lock a folder, and must still run tasks.
+        yield is_free
+    finally:
+        os.close(descriptor)
 
 
 def _context(digest: str) -> bytes:

@@ -10,6 +10,7 @@ from node.app.consent.entries.job_permits import validated_id
 from node.app.consent.entries.linkage_repeats import OPTED_OUT, is_paused
 from node.app.consent.entries.linkages import choices_of
 from node.app.consent.entries.shown import ReplicaTerms, id_in
+from node.app.consent.entries.task_approvals import approval_terms
 from node.app.consent.entries.task_versions import versions_opened, versions_read
 from node.app.consent.lifecycle.store import journal_of
 from node.base.codec import decode
@@ -72,6 +73,10 @@ def _needed(statuses: Statuses, journal: Journal, permit: Permit) -> Iterator[Da
             id_ = id_in(permit.name.subject)
             if (task := tasks.task(view(statuses.state, tasks.NAME), id_)) is not None:
                 yield from (task_status(statuses, id_, task, data) for data in permit.data)
+        case Kind.RUN:
+            yield from (
+                statuses.of_version(one.data, one.root, Action.SHARE) for one in approval_terms(permit).versions
+            )
         case Kind.FOLLOW:
             # Only a person can resume a study after an opt-out.
             approved = [permit_status(statuses, one.name) for one in open_approvals(journal, permit.family)]

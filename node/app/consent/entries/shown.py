@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from node.app.consent.entries.grant_terms import stated_terms
+from node.app.consent.entries.task_approvals import approval_for
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, data_owner
 from node.core.permits import Journal, Kind, Name, Permit
@@ -146,7 +147,9 @@ class Shown:
         data = sorted({source.data for source in terms.sources if data_owner(source.data) == self.org})
         owners = filter(None, (data_owner(source.data) for source in terms.sources))
         recipients = self.journal.recipients(set(owners) - {self.org})
-        return Permit(Name.of(Kind.TASK, id_), terms.name, encode(terms), tuple(data), recipients)
+        approval = approval_for(self.journal, terms.inputs)
+        requires = () if approval is None else (approval.name,)
+        return Permit(Name.of(Kind.TASK, id_), terms.name, encode(terms), tuple(data), recipients, requires=requires)
 
     def omission(self, study: studies.StudyView) -> Permit:
         """Its id differs from the study's, so that either can be stopped alone."""

@@ -7,6 +7,7 @@ from node.app.consent.datasets.permit_status import task_status
 from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.grant_terms import own_terms
 from node.app.consent.entries.offers import why_not_offered
+from node.app.consent.entries.task_approvals import approval_for, approval_terms
 from node.app.consent.entries.task_slots import task_digest
 from node.app.consent.entries.task_versions import versions_opened
 from node.app.consent.exits.grant_versions import decide_version
@@ -16,7 +17,7 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Name, Output, Refusal, Use
 from node.core.permits.gate import refusal_for
-from node.core.permits.slots import TaskSlot, TaskVersionSlot
+from node.core.permits.slots import ApprovedRunSlot, TaskSlot, TaskVersionSlot
 from node.engine.tasks.requests import TaskInput, TaskResult, TaskResultFile
 from node.ledger.contracts import access, sharing, tasks
 from node.ledger.contracts.agreements import Operation
@@ -59,6 +60,8 @@ class TaskExits:
         task = self._task(id_)
         if task is None or all(source.data != data for source in self._own_sources(task)):
             return Refusal.NO_PERMIT
+        if refusal := self._use_approval(id_, task, data, root):
+            return refusal
         for index, source in enumerate(self._own_sources(task)):
             if (use := self._use(id_, task, source)) is None:
                 return Refusal.NO_PERMIT
@@ -111,6 +114,16 @@ class TaskExits:
             return None
         status = task_status(self.statuses, id_, task, source.data)
         return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.FILE, [task.owner], status)
+
+    def _use_approval(self, id_: Digest, task: Task, data: str, root: Digest) -> Refusal | None:
+        """A remote user's task reads only the versions that its approver saw, and only in one run."""
+        approval = approval_for(self.gate.journal.read(), task.terms.inputs)
+        if approval is None or task.owner != self.gate.org:
+            return None
+        if all((version.data, version.root) != (data, root) for version in approval_terms(approval).versions):
+            return Refusal.UNAPPROVED_VERSION
+        use = self.gate.use(approval.name, approval.terms, Output.FILE)
+        return self.gate.release(use, ApprovedRunSlot(bytes.fromhex(approval.name.id)).key, id_)
 
     def _why_other_version(self, use: Use, source: Source, root: Digest) -> Refusal | None:
         if use.permit.kind is not Kind.GRANT:

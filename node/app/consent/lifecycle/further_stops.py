@@ -13,7 +13,7 @@ from node.base.types import OrgId
 from node.core.permits import Journal, Kind, Output, Permit, gate
 from node.ledger.contracts import access
 
-_USES: Final = (Kind.GRANT, Kind.RULE, Kind.TASK, Kind.JOB, Kind.STUDY, Kind.LINKAGE, Kind.REPEAT)
+_USES: Final = (Kind.GRANT, Kind.RULE, Kind.RUN, Kind.TASK, Kind.JOB, Kind.STUDY, Kind.LINKAGE, Kind.REPEAT)
 _NARROW: Final = (Kind.REPLICA, Kind.FOLLOW, Kind.REPEAT, Kind.QUERY)
 """Stopping one of these takes nobody's access away, so it extends only to its own kind."""
 

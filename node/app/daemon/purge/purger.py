@@ -1,7 +1,7 @@
 """Performs and audits deletions: a purge of a whole job, study or task, or the removal of one model.
 
 A purge is in the journal before any file is deleted. So the daemon completes it after a crash, and stores no new file.
-A task's files are never fetched again, so its purge leaves only a mark, and must be repeated after a crash.
+A task's files are never fetched again, so its purge leaves only a mark, from which the daemon completes it too.
 """
 
 import asyncio
@@ -20,7 +20,13 @@ from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.purge.files import Stored, copied_models, delete, measure, staged_copies, stored_files
 from node.app.daemon.purge.scope import Scope, expired_scope, expired_stems, scope_of, stems_of, users_of
-from node.app.daemon.purge.task_files import delete_task_files, task_files
+from node.app.daemon.purge.task_files import (
+    TaskFiles,
+    delete_task_files,
+    interrupted_purges,
+    task_files,
+    unsettled_tasks,
+)
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
 from node.app.text.keep_until import day_before
@@ -74,8 +80,9 @@ class Purger(Capability):
             try:
                 async with self._lock:
                     await asyncio.to_thread(self._sweep)
+                    await self._sweep_tasks()
             except OSError as error:
-                log.warning("cannot delete the files of a purged job or study", reason=str(error))
+                log.warning("cannot delete the files of a purged job, study or task", reason=str(error))
             await self._has_purged.wait()
             await asyncio.sleep(SWEEP_AFTER_S)
 
@@ -153,21 +160,40 @@ class Purger(Capability):
                 )
             )
         store = TaskStore(self._folder.tasks)
-        active = list(tasks.active(book, self._org))
-        files = await asyncio.to_thread(task_files, store, self._journal.read(), id_, active)
-        paths = await asyncio.to_thread(list, measure(self._folder, files.stored))
-        report = _report(Scope("task", id_, name, files.tasks), paths, files.waits_for)
-        report["notes"] = files.notes
-        if dry_run or files.waits_for:
-            return report
-        _require_confirmed(report, confirmed)
-        await self._record("purged", task=id_, name=name, files=report["files"], bytes=report["bytes"])
-        try:
-            await asyncio.to_thread(delete_task_files, store, files)
-        except OSError as error:
-            await self._record("purge-incomplete", task=id_, name=name, reason=str(error))
-            raise
+        async with self._files_of_task(store, id_) as files:
+            paths = await asyncio.to_thread(list, measure(self._folder, files.stored))
+            report = _report(Scope("task", id_, name, files.tasks), paths, files.waits_for)
+            report["notes"] = files.notes
+            if dry_run or files.waits_for:
+                return report
+            _require_confirmed(report, confirmed)
+            await self._record("purged", task=id_, name=name, files=report["files"], bytes=report["bytes"])
+            self._has_purged.set()
+            try:
+                await asyncio.to_thread(delete_task_files, store, files)
+            except OSError as error:
+                await self._record("purge-incomplete", task=id_, name=name, reason=str(error))
+                raise
         return {**report, "is_purged": True}
+
+    async def _sweep_tasks(self) -> None:
+        store = TaskStore(self._folder.tasks)
+        for id_ in await asyncio.to_thread(interrupted_purges, store):
+            async with self._files_of_task(store, id_) as files:
+                if files.waits_for:
+                    self._has_purged.set()
+                else:
+                    await asyncio.to_thread(delete_task_files, store, files)
+
+    @asynccontextmanager
+    async def _files_of_task(self, store: TaskStore, id_: Digest) -> AsyncIterator[TaskFiles]:
+        """What a purge may delete. Meanwhile, no proposal can begin to share one of its inputs."""
+        with store.inputs.purging() as is_free:
+            book, journal = view(self._state, tasks.NAME), self._journal.read()
+            unsettled = unsettled_tasks(journal, head(self._state).time_ms)
+            active = [*tasks.active(book, self._org), *(one for one in unsettled if tasks.task(book, one) is None)]
+            files = await asyncio.to_thread(task_files, store, journal, id_, active)
+            yield files if is_free else replace(files, waits_for=[*files.waits_for, "a task that is being proposed"])
 
     async def _delete(
         self, report: Purge, stems: dict[Digest, list[str]], stored: list[Stored], keep_until: str | None = None

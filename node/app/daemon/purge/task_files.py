@@ -6,12 +6,14 @@ A retry has copies of the earlier results and shares their inputs, so a task and
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
+from node.app.consent.entries.shown import id_in
 from node.app.daemon.purge.files import Stored, delete
 from node.base.codec import decode
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name
 from node.engine.tasks import TaskStore
 from node.engine.tasks.items import with_earlier
+from node.engine.tasks.store import SWEEP_AGE_S
 from node.ledger.contracts.tasks import Propose
 
 
@@ -26,7 +28,7 @@ class TaskFiles:
 
 
 def task_files(store: TaskStore, journal: Journal, id_: Digest, active: Iterable[Digest]) -> TaskFiles:
-    """`active` are this member's tasks that the ledger has not ended."""
+    """`active` are this member's tasks that the ledger has not ended, or may not show yet."""
     first = with_earlier(store, id_)[0]
     family = {id_, *(task for task in store.own_tasks() if with_earlier(store, task)[0] == first)}
     # An interrupted purge may have deleted the result of a task, which then looks unfinished.
@@ -49,6 +51,18 @@ def delete_task_files(store: TaskStore, files: TaskFiles) -> None:
         store.forget_task(task, runs=True)
         store.forget_range_files(task)
     delete(files.stored)
+
+
+def unsettled_tasks(journal: Journal, now_ms: int) -> list[Digest]:
+    """The tasks that this member has proposed recently, and that have not ended. Their blocks may be yet to come."""
+    permits = (permit for permit in journal.unfinished() if permit.name.kind is Kind.TASK)
+    return [id_in(permit.name.subject) for permit in permits if permit.time_ms > now_ms - SWEEP_AGE_S * 1000]
+
+
+def interrupted_purges(store: TaskStore) -> list[Digest]:
+    """The purged tasks that still have a folder. Their inputs are deleted first."""
+    marks = store.folder.glob(f"purged/{'[0-9a-f]' * 64}")
+    return [task for task in (id_in(mark.name) for mark in marks) if store.folders_of(task)]
 
 
 def _inputs_of(store: TaskStore, journal: Journal, task: Digest) -> list[str]:

@@ -1,6 +1,8 @@
 """One class for each slot of the journal. It formats, parses and describes its key."""
 
 from node.core.permits.slots.data import (
+    ApprovedInputsSlot,
+    ApprovedRunSlot,
     CountSlot,
     DownloadSlot,
     FetchSlot,
@@ -34,6 +36,8 @@ from node.core.permits.slots.jobs import (
 from node.core.permits.slots.slot import Slot, SlotKey, parse_slot
 
 __all__ = [
+    "ApprovedInputsSlot",
+    "ApprovedRunSlot",
     "CommitmentSlot",
     "CountSlot",
     "CrashSlot",

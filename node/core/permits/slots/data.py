@@ -81,6 +81,28 @@ class TaskVersionSlot(Slot):
 
 
 @dataclass(frozen=True, slots=True)
+class ApprovedInputsSlot(Slot):
+    """Binds the inputs of a remote user's task, by their SHA-256, to the approval under which it was proposed."""
+
+    KEY = "approved inputs {inputs}"
+    DESCRIPTION = "the inputs {inputs:.8} of the approved task"
+    HAS_LEFT = False
+
+    inputs: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class ApprovedRunSlot(Slot):
+    """For the one run that an approval covers. Its digest is the task's id."""
+
+    KEY = "run under {approval}"
+    DESCRIPTION = "the one run of the approved task"
+    HAS_LEFT = True
+
+    approval: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class LinkageSlot(Slot):
     """For all messages of one attempt."""
 

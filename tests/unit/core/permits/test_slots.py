@@ -7,6 +7,7 @@ from node.core.permits import slots
 A, B = b"\xab" * 32, b"\x01" * 32
 HEX_A, HEX_B = "ab" * 32, "01" * 32
 SENT = {
+    f"run under {HEX_A}": (slots.ApprovedRunSlot(A), "the one run of the approved task"),
     f"job {HEX_A} round 0 input": (slots.InputSlot(A, 0), "statistics for query abababab"),
     f"job {HEX_A} round 12 input": (slots.InputSlot(A, 12), "the contribution to round 12 of query abababab"),
     f"job {HEX_A} sum 1 seal": (slots.SealSlot(A, 1), "the contribution to sum 1 of query abababab"),
@@ -27,6 +28,7 @@ SENT = {
     ),
 }
 RECORDED = {
+    f"approved inputs {HEX_A}": slots.ApprovedInputsSlot(A),
     "job abababababababab terms": slots.PinSlot(A),
     "job abababababababab files": slots.FilesSlot(A),
     f"job {HEX_A} key": slots.JobKeySlot(A),

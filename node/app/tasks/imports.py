@@ -1,0 +1,27 @@
+"""Finds the modules that a program imports, in linear time.
+
+It doesn't parse the source, which may be a remote user's upload that nobody has approved: parsing 1 MiB can take
+seconds and hundreds of megabytes.
+"""
+
+import re
+from typing import Final
+
+_COMMENT_OR_STRING: Final = re.compile(
+    r"""\#[^\n]*+
+    | ("{3}|'{3}) (?:[^\\"']++ | \\. | (?!\1).)*+ \1?
+    | (["']) (?:[^\\"'\n]++ | \\. | (?!\2)["'])*+ \2?""",
+    re.VERBOSE | re.DOTALL,
+)
+_IMPORT: Final = re.compile(r"\bfrom\b[ \t.]*+(\w[\w.]*+)?[ \t]*+import\b | \bimport[ \t]++([^\n;]*+)", re.VERBOSE)
+
+
+def imported_names(source: str) -> set[str]:
+    """The full names after `import` and `from`, such as `os.path`, without leading dots."""
+    code = _COMMENT_OR_STRING.sub(" ", source).replace("\\\n", " ")
+    names = set()
+    for match in _IMPORT.finditer(code):
+        for clause in (match[1] or match[2] or "").split(","):
+            # Without the alias of `NAME as ALIAS`.
+            names.update(clause.split()[:1])
+    return names
