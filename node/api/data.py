@@ -195,7 +195,10 @@ class Data:
         read_as = (*read_as, *header_hints(accept_header))
         new = await describe_version(self._session, name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
-        async with local_copy(path) as local, opened_content(self._session, local, name, read_as) as (source, notes):
+        async with (
+            local_copy(path, self._session.say) as local,
+            opened_content(self._session, local, name, read_as) as (source, notes),
+        ):
             require_none(description_problems(label, purpose, published_columns(source.columns)))
             for note in notes:
                 self._session.say(note)

@@ -1,11 +1,13 @@
 """Lists the parts of a Parquet table that Spark, Hive, Dask or pyarrow wrote as a folder, without parsing them."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
+from fnmatch import filter as matching
 from itertools import islice
-from pathlib import Path
-from typing import Final
+from pathlib import Path, PurePath
+from typing import Final, Protocol
 from urllib.parse import unquote
 
 from node.base.errors import ExplainedError
@@ -39,10 +41,39 @@ class Part:
     """(column, value) for each of its folders that is named like `year=2024`."""
 
 
+class Folders(Protocol):
+    """The folders in and around a table, on a disk or at a remote store."""
+
+    def is_folder(self, path: PurePath) -> bool:
+        """Whether it is known to be a folder."""
+
+    def names(self, folder: PurePath) -> list[str]:
+        """The names of a folder's entries."""
+
+    def describe(self, folder: PurePath) -> str:
+        """The folder's location, for messages."""
+
+
+class _LocalFolders:
+    """Implements `Folders`."""
+
+    def is_folder(self, path: PurePath) -> bool:
+        return os.path.isdir(path)
+
+    def names(self, folder: PurePath) -> list[str]:
+        with suppress(PermissionError):
+            return os.listdir(folder)
+        return []
+
+    def describe(self, folder: PurePath) -> str:
+        return str(folder)
+
+
 def list_parts(folder: Path) -> tuple[Part, ...]:
     """The parts, in the order of their paths. Raises `PartsError`, `OSError`."""
     paths = sorted(_data_files(folder))
-    _require_current({folder, *(path.parent for path in paths)}, folder)
+    parents = {folder, *(path.parent for path in paths)}
+    require_current(map(Path.resolve, parents), folder.resolve(), _LocalFolders())
     parts = []
     for path in paths:
         name = path.relative_to(folder)
@@ -76,28 +107,40 @@ def suffix_of_pieces(table: Path) -> str:
     return ".parquet" if table.is_dir() else writable_suffix(plain_suffix(table.name))
 
 
-def _require_current(folders: set[Path], named: Path) -> None:
-    """The user may have named a partition of a table, or a folder above it, so the marks may be at any level."""
-    enclosing = {above for folder in map(Path.resolve, folders) for above in (folder, *folder.parents)}
-    root = named.resolve()
+def folders_of_parts(table: PurePath, files: Iterable[str]) -> set[PurePath]:
+    """`table`, and its subfolders that hold data. `files` are the relative paths of all its files."""
+    data = (name for name in files if not any(map(_is_ignored, name.split("/"))))
+    return {table, *((table / name).parent for name in data)}
+
+
+def require_current(parents: Iterable[PurePath], named: PurePath, folders: Folders) -> None:
+    """Raise `PartsError` if the parts in `parents` belong to a versioned table or an unfinished export.
+
+    The user may have `named` a partition of a table, or a folder above it, so the marks may be at any level.
+    """
+    enclosing = {above for parent in parents for above in (parent, *parent.parents)}
+    root = named
     while "=" in root.name:
         root = root.parent
     for folder in sorted(enclosing):
-        _require_unversioned(folder)
+        _require_unversioned(folder, folders)
         # Further up, it belongs to another export.
-        is_writing = folder.is_relative_to(root) and os.path.isdir(folder / _UNFINISHED)
-        if is_writing and not (folder / "_SUCCESS").exists():
+        is_writing = folder.is_relative_to(root) and folders.is_folder(folder / _UNFINISHED)
+        if is_writing and "_SUCCESS" not in folders.names(folder):
             raise PartsError(
-                f"{folder} has {_UNFINISHED} but no _SUCCESS, so its export is unfinished: wait, or repeat it"
+                f"{folders.describe(folder)} has {_UNFINISHED} but no _SUCCESS, so its export is unfinished: wait, or "
+                "repeat it"
             )
 
 
-def _require_unversioned(folder: Path) -> None:
+def _require_unversioned(folder: PurePath, folders: Folders) -> None:
     for entry, system in _VERSIONED.items():
-        if os.path.isdir(folder / entry) and (system != "Iceberg" or any((folder / entry).glob(_ICEBERG_LOG))):
+        if not folders.is_folder(folder / entry):
+            continue
+        if system != "Iceberg" or matching(folders.names(folder / entry), _ICEBERG_LOG):
             raise PartsError(
-                f"{folder} is a table of {system}, whose files may include deleted rows: export its current version "
-                "as plain Parquet, to a folder outside it"
+                f"{folders.describe(folder)} is a table of {system}, whose files may include deleted rows: export its "
+                "current version as plain Parquet, to a folder outside it"
             )
 
 

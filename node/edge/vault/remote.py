@@ -1,5 +1,6 @@
 """Reads and writes objects at an fsspec URL. Retries transient errors, and removes credentials from all others."""
 
+import math
 import os
 import random
 import re
@@ -7,6 +8,7 @@ import socket
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from threading import Event, Lock
 from typing import Any, TypeVar
@@ -23,6 +25,10 @@ T = TypeVar("T")
 DELAY_S_FIRST = 0.1
 DELAY_S_MAX = 5.0
 TRANSIENT_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
+_VERSION_FIELDS = frozenset(
+    {"etag", "versionid", "generation", "lastmodified", "last_modified", "mtime", "modify", "created"}
+)
+"""The fields in which fsspec's backends report that an object was replaced, in lower case."""
 _SECRET_OPTION = re.compile("key|secret|token|password|credential|connection_string", re.IGNORECASE)
 
 
@@ -30,11 +36,19 @@ class MissingOrDenied(PermissionError):
     """The server refused a read with a response that it also gives for objects that don't exist."""
 
 
+@dataclass(frozen=True, slots=True)
+class RemoteObject:
+    """What a listing says about an object. It differs after the object is replaced."""
+
+    size_bytes: int
+    version: Mapping[str, Any]
+
+
 class RemoteStore:
     """The objects under one URL. Connects on first use. Methods are thread-safe and raise `OSError`."""
 
     def __init__(self, url: str, retry_s: float) -> None:
-        """Each operation is retried for `retry_s` seconds. Raises `VaultError` for an unsupported URL."""
+        """An operation is retried for `retry_s` after its first error. Raises `VaultError` for an unsupported URL."""
         self._url = url
         self._retry_s = retry_s
         self._cancelled = Event()
@@ -67,13 +81,26 @@ class RemoteStore:
         with suppress(FileNotFoundError):
             self._call(self._delete, name)
 
-    def download(self, target: Path) -> None:
-        """Copy the object at the URL itself to `target`, or all objects below it into that folder."""
-        for name, size in self._call(self._list, "").items():
-            if name and not {"", ".", ".."}.isdisjoint(name.split("/")):
-                raise OSError(f"{redact(self._url)} has an object whose name is no valid path: {name!r}")
-            (target / name).parent.mkdir(parents=True, exist_ok=True)
-            self._call(self._copy, name, target / name, size)
+    def objects(self) -> dict[str, RemoteObject]:
+        """All objects below the URL by their relative names. The name is empty if the URL is an object itself."""
+        return self._call(self._list, "")
+
+    def copy(self, name: str, target: Path) -> None:
+        """Download one of the `objects`."""
+        self._call(self._copy, name, target)
+
+    def root(self) -> str:
+        """The URL's path on its server. In an object store, that starts with the bucket."""
+        return self._call(lambda _, path: str(path).rstrip("/"), "")
+
+    def is_folder(self, path: str) -> bool:
+        """Whether a path on the server is a folder. Like `root`, it need not be below the URL."""
+        return self._call(lambda filesystem, _: self._is_folder(filesystem, path), "")
+
+    def names(self, folder: str) -> list[str]:
+        """The names in a folder on the server."""
+        paths = self._call(lambda filesystem, _: filesystem.ls(folder, detail=False), "")
+        return [path.rstrip("/").rpartition("/")[2] for path in paths]
 
     def cancel_retries(self) -> None:
         """Make running and later operations fail at their first error."""
@@ -95,24 +122,28 @@ class RemoteStore:
     def _delete(self, filesystem: Any, path: str) -> None:
         filesystem.rm_file(path)
 
-    def _list(self, filesystem: Any, path: str) -> dict[str, int]:
-        """The size of each object by its relative name, which is empty if the path is an object itself."""
+    def _list(self, filesystem: Any, path: str) -> dict[str, RemoteObject]:
         path = path.rstrip("/")
         filesystem.invalidate_cache()
         info = filesystem.info(path)
         if info["type"] != "directory":
-            return {"": info.get("size") or 0}
+            return {"": _remote_object(info)}
         objects = filesystem.find(path, detail=True)
         # Some tools mark a folder with an empty object.
         names = [name for name in objects if not name.endswith("/")]
         if not names:
             raise FileNotFoundError("the folder is empty")
-        return {name.removeprefix(f"{path}/"): objects[name].get("size") or 0 for name in names}
+        return {name.removeprefix(f"{path}/"): _remote_object(objects[name]) for name in names}
 
-    def _copy(self, filesystem: Any, path: str, target: Path, size: int) -> None:
+    def _copy(self, filesystem: Any, path: str, target: Path) -> None:
         filesystem.get_file(path.rstrip("/"), str(target))
-        if target.stat().st_size < size:
-            raise EOFError(f"only {target.stat().st_size:,} of {size:,} bytes arrived")
+
+    def _is_folder(self, filesystem: Any, path: str) -> bool:
+        # fsspec's `isdir` would also answer no if the connection fails.
+        try:
+            return bool(filesystem.info(path)["type"] == "directory")
+        except FileNotFoundError:
+            return False
 
     def _is_open(self, filesystem: Any) -> bool:
         return True
@@ -125,7 +156,7 @@ class RemoteStore:
 
     def _call(self, operation: Callable[..., T], name: str, *arguments: Any) -> T:
         """Run an idempotent operation, with exponential backoff and jitter."""
-        deadline, delay_s, attempts = time.monotonic() + self._retry_s, DELAY_S_FIRST, 0
+        deadline, delay_s, attempts = math.inf, DELAY_S_FIRST, 0
         while True:
             attempts += 1
             try:
@@ -134,6 +165,8 @@ class RemoteStore:
                 # Each fsspec backend raises its own library's errors, which have no common base class.
                 is_transient = any(map(self._is_transient, causes(error)))
                 failure = self._as_os_error(error, is_transient, attempts)
+            # The time counts from the first error, because waiting for a stalled request would use it up.
+            deadline = min(deadline, time.monotonic() + self._retry_s)
             # Raised outside the handler, so that no traceback includes the original message.
             if not is_transient or time.monotonic() >= deadline:
                 raise failure
@@ -155,7 +188,8 @@ class RemoteStore:
         reason = scrub(str(error) or type(error).__name__, self._url, _secrets({**fsspec.config.conf, **aws}))
         url = redact(self._url)
         if is_transient:
-            return OSError(f"{url}: {reason} (gave up after attempt {attempts})")
+            count = f" (gave up after {attempts} attempts)" if attempts > 1 else ""
+            return OSError(f"{url}: {reason}{count}")
         for kind in (FileNotFoundError, MissingOrDenied, PermissionError, OSError):
             if isinstance(error, kind):
                 return kind(f"{url}: {reason}")
@@ -167,6 +201,11 @@ def causes(error: BaseException | None) -> Iterator[BaseException]:
     while error is not None:
         yield error
         error = error.__cause__
+
+
+def _remote_object(info: Mapping[str, Any]) -> RemoteObject:
+    version = {field: value for field, value in info.items() if field.lower() in _VERSION_FIELDS}
+    return RemoteObject(info.get("size") or 0, version)
 
 
 def _secrets(options: Mapping[str, Any]) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 import json
 import re
+from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
@@ -15,8 +16,8 @@ with optional_imports("fsspec"):
 
 AWS = "aws"
 """The stored endpoint for Amazon S3 itself, where the client has to choose the host by the bucket's region."""
-CONFIG = {"connect_timeout": 10, "read_timeout": 30, "retries": {"total_max_attempts": 1}}
-"""Defaults for botocore. Its retries are off because `RemoteStore` retries."""
+TIMEOUTS = {"connect_timeout": 10, "read_timeout": 30}
+"""Defaults for botocore, in seconds."""
 CHECKSUMS_WHEN_REQUIRED = {
     "request_checksum_calculation": "when_required",
     "response_checksum_validation": "when_required",
@@ -35,6 +36,10 @@ _DENIED_READ = re.compile(r"s3:GetObject|kms:|\bKMS\b")
 
 class S3Store(RemoteStore):
     """The objects under `s3://bucket/prefix?endpoint=URL&region=NAME`. The query is optional."""
+
+    # For chunks, `RemoteStore` retries instead of the libraries, whose retries cannot be cancelled or limited in time.
+    _botocore_attempts = 1
+    _s3fs_attempts = 1
 
     def __init__(self, url: str, retry_s: float) -> None:
         super().__init__(url, retry_s)
@@ -57,12 +62,13 @@ class S3Store(RemoteStore):
         return f"{self._base}?{urlencode(query, safe=':/')}"
 
     def _connect(self) -> tuple[Any, str]:
-        filesystem, root = fsspec.core.url_to_fs(self._base, **self._options(CONFIG))
+        config = {**TIMEOUTS, "retries": {"mode": "standard", "total_max_attempts": self._botocore_attempts}}
+        filesystem, root = fsspec.core.url_to_fs(self._base, **self._options(config))
         client = filesystem.s3.meta
         # Before 1.36, botocore has neither the trailer nor these options.
         if not _AWS_HOST.fullmatch(client.endpoint_url) and hasattr(client.config, "request_checksum_calculation"):
-            filesystem, root = fsspec.core.url_to_fs(self._base, **self._options(CONFIG | CHECKSUMS_WHEN_REQUIRED))
-        filesystem.retries = 1
+            filesystem, root = fsspec.core.url_to_fs(self._base, **self._options(config | CHECKSUMS_WHEN_REQUIRED))
+        filesystem.retries = self._s3fs_attempts
         return filesystem, root
 
     def _options(self, defaults: dict[str, Any]) -> dict[str, Any]:
@@ -107,6 +113,26 @@ class S3Store(RemoteStore):
         if isinstance(error, exceptions.SSLError):
             return False
         return isinstance(error, (exceptions.ConnectionError, *S3_RETRYABLE_ERRORS)) or super()._is_transient(error)
+
+
+class S3Source(S3Store):
+    """Objects to download. Only the libraries retry: botocore repeats a request, and s3fs resumes a broken transfer."""
+
+    _botocore_attempts = 5
+    _s3fs_attempts = 3
+
+    def __init__(self, url: str) -> None:
+        super().__init__(url, retry_s=0)
+
+    def _copy(self, filesystem: Any, path: str, target: Path) -> None:
+        # s3fs doesn't resume the ranges of a concurrent download.
+        filesystem.get_file(path.rstrip("/"), str(target), max_concurrency=1)
+
+    def _is_folder(self, filesystem: Any, path: str) -> bool:
+        # `info` would first ask for an object, which a policy that allows listing only under a prefix denies.
+        bucket, key, _ = filesystem.split_path(path)
+        listing = filesystem.call_s3("list_objects_v2", Bucket=bucket, Prefix=f"{key}/", MaxKeys=1)
+        return bool(listing.get("Contents"))
 
 
 def _code(error: BaseException) -> str | None:
