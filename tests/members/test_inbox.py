@@ -139,8 +139,8 @@ async def test_decided_and_locally_stopped_proposals_leave_the_inbox(tmp_path):
         request, agreement, job = await ask_of_m1(cluster, tmp_path)
         assert await kinds_at(cluster["m1"]) == ["agreement", "request", "job"]
 
-        await say(cluster, "m1", "access", "grant", access.Grant(request))
         await say(cluster, "m1", "agreements", "sign", agreements.Sign(agreement))
+        await say(cluster, "m1", "access", "grant", access.Grant(request))
         journal_of(cluster["m1"].folder).append(Stop(Name.of(Kind.JOB, job)))
 
         assert await kinds_at(cluster["m1"]) == []

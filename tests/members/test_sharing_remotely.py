@@ -161,7 +161,9 @@ async def test_forms_lead_from_an_agreement_to_the_deletion_statement(sites):
 
         await recipient.submit(await recipient.page("/data"), "requests.ask", asked | {"operation[]": "statistics"})
         outside = (await api.requests.list())[0]["id"]
-        await owner.submit(await owner.page(f"/requests/{outside}"), "requests.grant")
+        form = await owner.page(f"/requests/{outside}")
+        assert "only under an agreement in force" in text_of(form)
+        await owner.submit(form, "requests.grant", {"outside_agreement": "yes"})
         await owner.confirm_as_second()
         _, outcome = await owner.submit(await owner.page(agreement_path), "agreements.withdraw", browser=owner.approver)
         assert outside[:8] in outcome

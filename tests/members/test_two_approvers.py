@@ -268,7 +268,8 @@ async def test_raw_calls_need_two_people_alone_and_in_a_batch_and_taking_back_ne
             assert (await by(BEN, m1.approvals.confirm(waiting["id"]))).accepted, method
 
         assert (await by(ANA, m1.sharing.unauthorize(data, other))).accepted
-        assert (await by(BEN, m1.sharing.authorize(data, other))).code == AWAITS_SECOND, "an approval counts once"
+        again = await by(BEN, m1.sharing.authorize(data, other, outside_agreement=True))
+        assert again.code == AWAITS_SECOND, "an approval counts once"
         await by(EVE, m1._session.client.submit("sharing", "unauthorize", encode(sharing.Unauthorize(data, other))))
         assert await m1.approvals.list() == []
 
