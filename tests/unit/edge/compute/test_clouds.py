@@ -11,7 +11,6 @@ import pytest
 from distributed.core import Status
 
 from node.base.work import WorkError
-from node.edge.compute.dask import cluster as cluster_module
 from node.edge.compute.dask import orphans
 from node.edge.compute.dask.cluster import ManagedCluster
 from node.edge.compute.dask.engine import ORPHANS, RECORDS, DaskEngine
@@ -26,7 +25,6 @@ CLASSES = ["EC2Cluster", "GCPCluster", "AzureVMCluster", "FargateCluster"]
 @pytest.fixture(autouse=True)
 def cloud(monkeypatch):
     monkeypatch.setattr(fake_clouds, "CLOUD", fake_clouds.Cloud())
-    monkeypatch.setattr(cluster_module, "WATCH_S", 0.01)
     monkeypatch.setattr(orphans, "CALL_S", 0.2)
     # Starting a cluster changes this setting.
     with dask.config.set({"distributed.scheduler.idle-timeout": None}):
@@ -91,15 +89,18 @@ async def test_shutdown_deletes_all_machines(cloud, start, tmp_path, name):
 
 
 @pytest.mark.parametrize("name", ["FargateCluster", "GCPCluster"])
-async def test_budget_counts_the_scheduler_and_every_worker(start, tmp_path, name):
-    managed = await start(settings(name, n_workers=9))
-    await asyncio.sleep(0.3)
+async def test_budget_counts_every_worker(start, name):
+    """Each machine costs 1 a second, so a single one could not spend the budget before the timeout."""
+    terms = settings(name, n_workers=49).model_copy(update={"budget": 20.0})
+
+    async with asyncio.timeout(15):
+        managed = await start(terms)
+        while managed.over_budget is None:  # noqa: ASYNC110 another thread counts
+            await asyncio.sleep(0.05)
 
     await managed.end()
-
-    (spent,) = json.loads((tmp_path / RECORDS).read_text())["spent"].values()
-    # Each machine costs 1 a second.
-    assert spent > 10 * 0.15
+    with pytest.raises(WorkError, match="`budget` in"):
+        await managed.start()
 
 
 @pytest.mark.parametrize("name", CLASSES)
