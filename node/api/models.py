@@ -171,6 +171,26 @@ class Models:
         async with find_model_input(self._session, data, model, content) as (source, record_export):
             return await run_in_thread(lambda: run_prediction(source, record_export))
 
+    async def score(
+        self,
+        model: str,
+        data_set: str,
+        out: Path | str,
+        *,
+        keep: Sequence[str] = (),
+        threshold: float | str | None = None,
+    ) -> None:
+        """Write the predictions for a data set in the vault to a file, after the columns in `keep`, or else all.
+
+        Unlike `predict`, it also works remotely, for admins. The server then runs the model, and `out` is a .csv file.
+        """
+        data = self._session.full_name(data_set)
+        if not is_data_set(self._session, data):
+            raise InvalidArgument(f"the vault has no data set {data}, or a file has that name too")
+        predictions = await self.predict(model, data, threshold=threshold)
+        for note in await run_in_thread(lambda: predictions.write(data, out, keep=keep)):
+            self._session.say(note)
+
     async def evaluate(
         self,
         model: Path | str,

@@ -112,7 +112,7 @@ def test_messages_mark_their_options_and_commands():
         ('Error("run: lepton study amend --k 3")', ["lepton study amend"]),
         ('Error(f"invalid: {error}")', ["error"]),
         ('Message.of("Run {lepton study amend} --k 3. Or pass --by")', ["--by"]),
-        ('Message.of("pass {--by}, or run: lepton data add --name NAME")', []),
+        ('Message.of("pass {--by}, or run: lepton data extract --to FOLDER")', []),
     ],
 )
 def test_the_check_finds_unmarked_text(source, faults):

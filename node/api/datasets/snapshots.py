@@ -52,7 +52,7 @@ def read_origin(vault: Vault, version: Version) -> Origin:
     if not (stored := vault.origin(version)):
         raise InvalidArgument(
             f"version {version.number} of {version.name} has no stored query, because it was added from a file or "
-            "restored from a replica; to give it one, run lepton data add with --source and --query"
+            "restored from a replica; to give it one, run " + Message.of("{lepton data add} with --source and --query")
         )
     return Origin(**json.loads(stored))
 

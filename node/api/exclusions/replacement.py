@@ -101,7 +101,8 @@ def replace_paused(vault: Vault, folder: Folder, name: str, searched: Collection
             if _is_latest(vault, version):
                 raise InvalidArgument(
                     f"the versions of {name} that have these persons are no longer used, but no new one was added: "
-                    f"{error}\nFix that and repeat the command, or add a new version with: lepton data add"
+                    f"{error}\nFix that and repeat the command, or add a new version with: "
+                    + Message.command("data add")
                 ) from error
             result.remaining.append(Finding(version, obstacle=f"that has failed ({error}). Repeat the command"))
     return result

@@ -35,7 +35,8 @@ POLL_PAUSE_S: Final = 0.05
 RETRY_PAUSES_S: Final = (0.2, 1.0, 3.0)
 SENDS_MAX: Final = 3
 """How often a call is sent if the server proves that it has not arrived."""
-QUESTIONS_MAX: Final = 8
+QUESTIONS_MAX: Final = 32
+"""A rebuild asks once for each linkage, and for each join that it publishes."""
 _TIMEOUT: Final = httpx2.Timeout(WAIT_S_MAX + 80, connect=15)
 _POLLS: Final = ("stats.result", "calls.wait")
 _CHECK: Final = "The request may have taken effect, so check before you repeat it"

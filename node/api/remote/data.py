@@ -1,20 +1,41 @@
 """Data sets on a server."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
 from node.api.data import Data
-from node.api.data_results import Erased, Excluded, Removed
-from node.api.remote.errors import outcome_of
+from node.api.data_results import Erased, Excluded, Joined, Removed
+from node.api.remote.errors import NeedsServer, outcome_of
 from node.api.remote.forwarding import RemoteSession, remote
+from node.edge.rpc import Outcome
 
 
 @remote("data")
 class RemoteData(Data):
-    """The catalog, the list, opt-outs, and the removal of fetched data. The other methods of `Data` need the server."""
+    """The catalog, the list, additions, rebuilds, opt-outs and removals of fetched data. The rest needs the server."""
 
     _session: RemoteSession
+
+    async def add(self, path: Path | str, name: str, **options: Any) -> Outcome:
+        file = self._session.find_file(Path(path))
+        if file.is_dir():
+            raise NeedsServer("adding a folder")
+        options.pop("progress", None)
+        given = {key: value for key, value in options.items() if value is not None}
+        upload = await self._session.connection.upload(file, file.name)
+        outcome: Outcome = await self._session.call("data.add", name=name, files=[upload], **given)
+        return outcome
+
+    async def rebuild(self, names: Sequence[str] = (), *, relink: bool = False) -> dict[str, Joined]:
+        names = [names] if isinstance(names, str) else names
+        rebuilt: dict[str, Joined] = {}
+        # The server takes one name at a time.
+        for chosen in [[name] for name in names] or [[]]:
+            for name, reply in (await self._session.call("data.rebuild", names=chosen, relink=relink)).items():
+                outcome = None if reply["outcome"] is None else outcome_of(reply["outcome"])
+                rebuilt[name] = self._session.connection.parse(Joined, {**reply, "outcome": outcome})
+        return rebuilt
 
     async def remove(self, name: str, **options: Any) -> Removed:
         reply = await self._session.call("data.remove", name=name, **options)

@@ -22,7 +22,7 @@ from node.api.remote.forwarding import RemoteSession, forwarding, remote
 from node.api.session import run_in_thread
 from node.api.shapes import Job, ModelVersion, Status
 from node.app.jobs.stored_model import require_job_model
-from node.base.atomic_files import atomic_write
+from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.sandbox.extra_files import digest_of
 from node.edge.rpc import Outcome
 from node.learning.spec.job import JobSpec
@@ -93,7 +93,7 @@ class RemoteJobs(Jobs):
 
 @remote("models", inherits=("download", "evaluate", "export", "features", "predict"))
 class RemoteModels(Models):
-    """The methods of `Models`. They download the model, and read data only on this machine."""
+    """The methods of `Models`. Except for `score`, they download the model, and read data only on this machine."""
 
     _session: RemoteSession
 
@@ -102,6 +102,26 @@ class RemoteModels(Models):
         if is_model_file(model):
             return shown
         return replace(shown, path=Path(model), version=(await self._find(str(model)))[1])
+
+    async def score(
+        self,
+        model: str,
+        data_set: str,
+        out: Path | str,
+        *,
+        keep: Sequence[str] = (),
+        threshold: float | str | None = None,
+    ) -> None:
+        if Path(out).suffix.lower() != ".csv":
+            raise InvalidArgument(f"the server sends scores as CSV, but {out} does not end in .csv")
+        options: dict[str, Any] = {"keep": [keep] if isinstance(keep, str) else keep}
+        if threshold is not None:
+            options["threshold"] = str(threshold)
+        reply = await self._session.call("models.score", model=model, data_set=data_set, **options)
+        for note in self._session.connection.parse(list[str], reply.get("notes")):
+            self._session.say(note)
+        with atomic_write(Path(out), mode=PRIVATE) as file:
+            file.write(self._session.connection.parse(str, reply.get("csv")).encode())
 
     @cached_property
     def _downloads(self) -> Path:

@@ -153,7 +153,7 @@ class DataChooser:
             stored = [version for version in stored if (version.copy_of or version.root) in registered]
         if not stored:
             command = (
-                "lepton data add"
+                Message.command("data add")
                 if data_owner(data) == self._org
                 else Message.of("{lepton data fetch} {data}", data=data)
             )

@@ -12,6 +12,11 @@ _ID_FILE = Annotated[
     list[Upload],
     Field(max_length=1, description="A file that has one id on each line, or a table that has the column."),
 ]
+_DATA_FILE = Annotated[list[Upload], Field(max_length=1, description="The table, or another file. It is required.")]
+_DESCRIPTION = {"name": Text, "label": Text, "purpose": Text}
+_READING = {"read_as": Texts, "accept_header": bool}
+_REBUILT = Annotated[list[Text], Field(max_length=1, description="One data set. Default: all that are out of date.")]
+"""A named data set is always rebuilt, so the call that confirms a second one would repeat the first."""
 _EXCLUSION_CHOICES = {"read_as": Texts, "also": Texts}
 _LINKAGE = {"linkage": Id}
 _LINKAGE_CHOICES = {"columns": Texts, "name": Text, "ids_max": Number | None, "read_as": Texts, "comment": Text}
@@ -36,11 +41,27 @@ ROWS: Final = (
         "data.add",
         ADMIN,
         "values",
-        form=Form(
-            {"path": FormFile, "name": Text, "label": Text, "purpose": Text}, {"read_as": Texts, "accept_header": bool}
+        Method(
+            "Encrypt an uploaded file into the vault, and register it. Reusing a name adds a version.",
+            "Outcome",
+            _DESCRIPTION,
+            {"files": _DATA_FILE, "schema": Text, "replicas": Number, "revert": bool, **_READING},
         ),
+        form=Form({"path": FormFile, **_DESCRIPTION}, _READING),
+        commands=("data add",),
     ),
-    Operation("data.rebuild", ADMIN, "values", form=Form(optional={"names": Texts | Text})),
+    Operation(
+        "data.rebuild",
+        ADMIN,
+        "values",
+        Method(
+            "Update the data sets that are out of date. Each step has its own question, and a confirmed call resumes.",
+            dict[str, Any],
+            optional={"names": _REBUILT, "relink": bool},
+        ),
+        form=Form(optional={"names": Texts | Text}),
+        commands=("data rebuild",),
+    ),
     Operation("data.lineage", Rule(("auditor", "approver")), "records"),
     Operation(
         "data.exclude",

@@ -6,7 +6,7 @@ from typing import Any, Literal
 
 from node.app.operations.roles import Needs, Rule
 
-Releases = Literal["nothing", "ledger", "records", "metrics", "results", "values"]
+Releases = Literal["nothing", "ledger", "records", "metrics", "results", "values", "rows"]
 """The most that an operation gives out. A reply adds more only for users who may perform the one that declares it.
 
 - `ledger`: what all members see, and this member's status.
@@ -14,6 +14,7 @@ Releases = Literal["nothing", "ledger", "records", "metrics", "results", "values
 - `metrics`: this member's own metrics of a job, and the feature importances of its model.
 - `results`: the models and statistics of jobs and studies.
 - `values`: notes, options, logs and errors, which may quote rows.
+- `rows`: the rows of a data set, or a result for each of them.
 
 An operation that gives consent only writes a permit. What other members then get passes the gate.
 """

@@ -173,7 +173,19 @@ ROWS: Final = (
     Operation("models.restore", Rule(assigned="model"), "results", form=Form({"model": ModelName})),
     on_client("models.show", "model show"),
     on_client("models.export", "model export", needs_complete=True),
-    on_client("models.predict", "model predict", needs_complete=True),
+    on_client("models.predict", needs_complete=True),
+    Operation(
+        "models.score",
+        ADMIN,
+        "rows",
+        Read(
+            "A model's predictions for a data set in the vault, as the text `csv`, with the `notes` about them.",
+            dict[str, Any],
+            {"model": ModelName, "data_set": Text},
+            {"keep": Texts, "threshold": Text},
+        ),
+        commands=("model predict",),
+    ),
     on_client("models.evaluate", "model evaluate", needs_complete=True),
     on_client("models.features", "model features", needs_complete=True),
     Operation(

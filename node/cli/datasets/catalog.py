@@ -45,7 +45,7 @@ def catalog(
     elif word:
         print_text(f"No variable or data set matches {word!r}. To list all, run: {suggest('data catalog')}")
     else:
-        print_text("No member has registered a table. An owner does that on its server, with: lepton data add")
+        print_text(f"No member has registered a table. An owner's admin does that with: {suggest('data add')}")
 
 
 def _print_group(group: Group) -> None:

@@ -28,10 +28,19 @@ SHOWN_COLUMNS = 5
 EXPLAINED_COLUMNS = 12
 
 InputData = Annotated[
-    Path,
+    Path | None,
     typer.Option(
         help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file with the model's input columns, not "
         "preprocessed, or a data set in your vault. For a program with `load_data`, any file or folder that it reads."
+    ),
+]
+DataSet = Annotated[
+    str,
+    typer.Option(
+        "--dataset",
+        metavar="NAME",
+        help="Instead of --data, a data set in the vault, whose predictions go to --out. With --remote, the server "
+        "runs the model, and only admins may do that.",
     ),
 ]
 JsonFile = Annotated[Path | None, typer.Option("--json", help="Write the predictions to this file as a JSON list.")]
@@ -71,8 +80,9 @@ Future = Annotated[
 
 def predict(
     context: typer.Context,
-    data: InputData,
     version: VersionArgument = "",
+    data: InputData = None,
+    data_set: DataSet = "",
     model: ModelFile = None,
     json: JsonFile = None,
     out: OutputFile = None,
@@ -100,6 +110,17 @@ def predict(
     if threshold is not None:
         _require_table_output(out, json)
     source = model_source(model, version)
+    if (data is None) == (not data_set):
+        raise typer.BadParameter("give either --data or --dataset")
+    if data is None:
+        if out is None or any((model, json, accept_range, read_as, missing, real, future)):
+            raise CommandError("--dataset needs a job's model and --out, and takes only --keep and --threshold")
+        call_member(
+            context.obj,
+            lambda member: member.models.score(version, data_set, out, keep=keep or (), threshold=threshold),
+        )
+        console.print(f"Wrote the predictions for {sanitize(data_set)} to {out}", soft_wrap=True)
+        return
     predictions = call_member(
         context.obj,
         lambda member: member.models.predict(

@@ -19,7 +19,7 @@ from node.app.operations.statistics import QUERIES
 from node.app.operations.table import http_methods
 from node.base.threads import run_in_thread
 from node.edge.rpc.inbox_shapes import ids_of
-from node.web import files, history, tasks
+from node.web import files, history, scoring, tasks
 from node.web.api.replies import outcome_document
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.attention import inbox_for
@@ -55,6 +55,20 @@ async def _data_choices(request: Request, member: Member) -> dict[str, list[str]
         "data_sets": await usable_data_sets(member, (await member.status())["org"]),
         "files": await run_in_thread(offered) if request.state.user.may("server.files") else [],
     }
+
+
+async def _add_data(request: Request, member: Member, files: Sequence[Path] = (), **arguments: Any) -> Outcome:
+    if not files:
+        raise InvalidArgument("upload the data set's file, and pass it in files")
+    return await member.data.add(files[0], **arguments)
+
+
+async def _rebuild(request: Request, member: Member, **arguments: Any) -> dict[str, Any]:
+    documents = {}
+    for name, joined in (await member.data.rebuild(**arguments)).items():
+        outcome = None if joined.outcome is None else outcome_document(request, joined.outcome)
+        documents[name] = {**{field.name: getattr(joined, field.name) for field in fields(joined)}, "outcome": outcome}
+    return documents
 
 
 async def _remove_data(request: Request, member: Member, **arguments: Any) -> dict[str, Any]:
@@ -148,6 +162,8 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     # Cancelling a request doesn't end its call, which could then delete files much later.
     "member.purge": lambda _, member, **arguments: member.purge(**arguments, wait=False),
     "data.choices": _data_choices,
+    "data.add": _add_data,
+    "data.rebuild": _rebuild,
     "data.remove": _remove_data,
     "data.exclude": _exclude,
     "data.erase": _erase,
@@ -162,6 +178,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "programs.get": partial(_program, "get"),
     "programs.allow": partial(_program, "allow"),
     "models.download": lambda request, _, model: files.model_file(request, model),
+    "models.score": scoring.score,
     "tasks.list": tasks.listing,
     "tasks.get": tasks.get,
     "tasks.run": tasks.run,

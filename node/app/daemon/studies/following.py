@@ -63,7 +63,7 @@ def why_not_followable(org: OrgId, study: StudyView, used: tuple[Used, ...]) -> 
     if not used or data_owner(used[0].data) != org:
         return Message.error(
             "follow-needs-data-set",
-            "{--follow} needs a registered data set of your own. Add your table with `lepton data add`, and approve "
+            "{--follow} needs a registered data set of your own. Add your table with `{lepton data add}`, and approve "
             "with {--dataset NAME}",
         )
     return None
