@@ -35,6 +35,8 @@ from node.api.session import Progress, Session, no_progress, progress_counter, r
 from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.tables import Checked, check
 from node.app.authoring.files.checks.data import description_problems
+from node.app.consent.datasets.intermediates import intermediates
+from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.base.messages import Message
 from node.base.read_hints import HEADER, header_hints
@@ -453,9 +455,13 @@ class Data:
         data_sets = await client.query(topics.SHARING, owner=self._session.settings.org)
         downloads = await client.arrivals()
         grants = await client.query(topics.GRANTS, org=self._session.settings.org)
+        results = await run_in_thread(
+            lambda: intermediates(Folder(self._session.folder), self._session.settings.org_id)
+        )
         return [
             {
                 **data,
+                "intermediate_of": [result for result, steps in results.items() if data["data"] in steps],
                 "here": [download for download in downloads if download["data"] == data["data"]],
                 "grants": [grant for grant in grants if grant["data"] == data["data"]],
             }

@@ -1,6 +1,6 @@
 """The commands of `lepton data` that manage the data sets in a member's vault."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
@@ -11,7 +11,8 @@ import typer
 from node.api import Member, Outcome
 from node.api.data import DoesNotFit
 from node.api.data_results import Excluded, exclusion_summary
-from node.api.shapes import DataSet
+from node.api.shapes import DataSet, ListedDataSet
+from node.app.consent.datasets.intermediates import intermediates
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import stored_versions
 from node.app.text.units import counted
@@ -328,7 +329,8 @@ def extract(
 def list_data(context: typer.Context, json: Json = False) -> None:
     """List data sets, with their grants and downloads.
 
-    Shows your own data sets, the newest in the network, and those that you have fetched.
+    Shows your own data sets, the newest in the network, and those that you have fetched. Matches, fetched copies and
+    joins that were only steps towards another join are named under that result. --json lists them like the others.
 
     Example: lepton data list --json
     """
@@ -339,22 +341,43 @@ def list_data(context: typer.Context, json: Json = False) -> None:
     print_table(
         "data sets",
         ["name", "version", "kind", "bytes", "purpose", "authorised", "manual shares", "replicas", "fingerprint"],
-        [_data_set_row(data) for data in data_sets],
+        [_data_set_row(data) for data in data_sets if not data["intermediate_of"]],
     )
     print_truncation_hint(data_sets, f"{suggest('data request')} OWNER/NAME")
-    if not context.obj.remote:
+    if context.obj.remote:
+        _print_results(_listed_intermediates(data_sets))
+    else:
         _print_vault_differences(context.obj.dir, data_sets)
     access.show_grants(data_sets)
     show_downloads(call_member(context.obj, lambda member: member.sharing.arrivals()))
 
 
+def _listed_intermediates(data_sets: Sequence[ListedDataSet]) -> dict[str, list[str]]:
+    """A server lists only the registered ones."""
+    results: dict[str, list[str]] = {}
+    for data in data_sets:
+        for result in data["intermediate_of"]:
+            results.setdefault(result, []).append(data["data"])
+    return results
+
+
+def _print_results(results: Mapping[str, Sequence[str]]) -> None:
+    if results:
+        print_table("results", ["name", "made through"], [(name, ", ".join(steps)) for name, steps in results.items()])
+
+
 def _print_vault_differences(root: Path, listed: Sequence[DataSet]) -> None:
     """The table is from the ledger, which lacks imported files and never forgets a data set."""
     org = read_settings(root).org_id
-    stored = stored_versions(Folder(root), org)
-    own = (data for data in listed if data["data"].startswith(f"{org}/"))
+    results = intermediates(Folder(root), org)
+    _print_results(results)
+    folded = {step for steps in results.values() for step in steps}
+    stored = {
+        name: numbers for name, numbers in stored_versions(Folder(root), org).items() if f"{org}/{name}" not in folded
+    }
+    own = (data for data in listed if data["data"].startswith(f"{org}/") and data["data"] not in folded)
     latest = {data["data"].removeprefix(f"{org}/"): data["version"] for data in own}
-    if names := sorted(stored.keys() - latest):
+    if names := sorted(name for name in stored.keys() - latest if f"{org}/{name}" not in results):
         print_text(f"Only in your vault, such as the copies that an approval made: {', '.join(names)}")
     if names := sorted(latest.keys() - stored):
         print_text(f"No longer in your vault: {', '.join(names)}")

@@ -149,6 +149,8 @@ class ListedDataSet(DataSet):
     here: list["Arrival"]
     grants: list[DataGrant]
     """Those that this member gave or received."""
+    intermediate_of: list[str]
+    """This member's data sets towards which it was only a step, such as the join of a fetched match."""
 
 
 class CatalogColumn(TypedDict):
