@@ -88,7 +88,8 @@ class Data:
 
         In the result, `sealed_bytes` is the encrypted size, `place` the storage location without credentials,
         `endpoint` its S3 endpoint if one is stored, `fingerprint` the Merkle root of the chunks, and `copies` the
-        replicas at other members. `lineage` is the result of that method.
+        replicas at other members. `lineage` is the result of that method. `versions` ends with the latest. If an
+        opt-out has made this version from an earlier one than the latest, `replaces` has that one's number.
         """
         vault = await self._session.vault()
         records, short_name = vault.records_of(name)
@@ -96,7 +97,8 @@ class Data:
         files = await run_in_thread(lambda: vault.files(selected))
         return {
             **public_metadata(selected),
-            "versions": [stored.number for stored in records.versions(short_name)],
+            "versions": [stored.number for stored in sorted(records.versions(short_name), key=lambda one: one.order)],
+            "replaces": selected.position or None,
             "sealed_bytes": selected.sealed_bytes,
             "place": redact(selected.place),
             "endpoint": s3_endpoint(selected.place),
@@ -383,7 +385,7 @@ class Data:
         selected = records.version(short_name, version)
         vault.require_usable(selected)
         await check_before_reading(self._session, selected)
-        await self._session.require_record("data-exported", **trail_fields(selected), to=to)
+        await self._session.require_record("data-exported", **trail_fields(selected), to=Path.cwd() / to)
         files = await run_in_thread(
             lambda: vault.extract(selected, Path(to), progress_counter(progress, selected.plain_bytes))
         )
@@ -398,7 +400,8 @@ class Data:
         joins and linkages made from it, unless `with_derived` is set. Notices name what remains. If the data set is
         already removed, `with_derived` deletes its descendants, and the result is that of the first.
 
-        `ended` deletes all versions of another member's data set whose grant has ended, and those derived from them.
+        `ended` deletes all versions of another member's data set that it has retired or whose grant has ended, and
+        those derived from them.
         """
         # Imported lazily: loads the catalogue of programs.
         from node.api.datasets.removal import remove, remove_ended

@@ -111,7 +111,7 @@ async def open_table(
     await check_before_reading(session, stored, shows_rows=shows_rows)
     if shows_rows:
         event = "data-read-locally" if out is None else "data-exported"
-        await session.require_record(event, **trail_fields(stored), to=out)
+        await session.require_record(event, **trail_fields(stored), to=None if out is None else Path.cwd() / out)
     return TableSource(f"{table}, version {stored.number}", stored.kind, stored.plain_bytes, lambda: vault.open(stored))
 
 

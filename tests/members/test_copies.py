@@ -94,9 +94,10 @@ async def test_holders_of_a_removed_join_are_named_every_time(tmp_path):
         assert fields(notes, "copies-expose-excluded", "orgs", "data") == [("m2", "m1/cohort")]
         assert fields(notes, "replicas-still-served", "commands") == [(release,)]
         for name in ("persons", None, "cohort"):
-            replica, download, _ = (await member.data.erase(name)).unreachable
+            replica, download, export, _ = (await member.data.erase(name)).unreachable
             assert replica.endswith(release)
             assert download.startswith("m2 may have fetched cohort")
+            assert export.fields["path"] == str(tmp_path / "export")
 
 
 async def test_exclusion_follows_the_columns_of_the_latest_join(tmp_path):

@@ -73,6 +73,8 @@ async def test_each_version_with_the_person_is_replaced_in_its_place_also_in_des
         # The third match had nobody else.
         assert bank.persons("matched") == [[3], [4], [7]]
         assert bank.vault.records.version("loans", 2) == untouched
+        shown = await bank.data.show("loans", 6)
+        assert (shown["versions"], shown["replaces"]) == ([6, 2, 5, 4], 1)
         assert (erased.kept, await bank.questions(), await bank.data.rebuild()) == ((), [], {})
         assert (bank.registered("loans"), bank.registered("joined")) == (4, 4)
         (january,) = (await bank.data.extract("loans", tmp_path / "january", version=6)).files

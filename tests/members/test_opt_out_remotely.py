@@ -55,6 +55,20 @@ async def test_only_an_admin_excludes_erases_and_resumes(tmp_path, monkeypatch):
         assert all('"admin"' in line for line in trail.splitlines() if "persons-excluded" in line)
 
 
+async def test_an_admin_sees_the_replaced_versions_and_resumes_a_paused_one(tmp_path, monkeypatch):
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
+        share_held_keys(monkeypatch, m1)
+        for rows in ("key\n1\n2\n", "id\n3\n4\n", "id\n5\n6\n"):
+            await add_rows(cluster, "m1/patients", rows, tmp_path)
+        async with RemoteMember(login.address, token=token_of(m1, "ada", "admin"), say=print) as admin:
+            excluded = await admin.data.exclude("patients", column="id", ids=[3])
+            await admin.data.resume("patients", version=1)
+            erased = await admin.data.erase()
+
+        assert (excluded.replaced, erased.kept) == ({2: 4}, ())
+        assert held_vault(m1).records.numbers("patients") == [3, 4, 5]
+
+
 @pytest.mark.real_exec
 async def test_small_client_uploads_ids_and_exports_a_statement_that_verifies(tmp_path, monkeypatch):
     async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (m1, login, _):

@@ -62,7 +62,7 @@ async def find_model_input(
     ):
 
         def record_export(out: Path) -> None:
-            trail.require("data-exported", actor=actor, **fields, to=out, model=model, model_sha256=digest)
+            trail.require("data-exported", actor=actor, **fields, to=out.absolute(), model=model, model_sha256=digest)
 
         yield rows, record_export
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from node.api.data_results import Removed
 from node.api.datasets.availability import publish_availability
+from node.api.datasets.exported_files import exported_files
 from node.api.datasets.lineage import stored_version
 from node.api.datasets.uses import Use, remaining_uses, uses_of
 from node.api.datasets.versions import find_corruption, read_replicas, trail_fields
@@ -55,7 +56,7 @@ async def remove(session: Session, name: str, number: int | None, *, with_derive
 
     for note in _remaining_uses(session, selected, records.look(short_name)[0]):
         session.say(note)
-    for note in _remaining_rows(session, vault, places, derived):
+    for note in _remaining_rows(session, vault, places, [selected, *derived]):
         session.say(note)
     if made_from and not with_derived:
         session.say(Message.of("{--with-derived} deletes a version together with those that were made from it."))
@@ -69,7 +70,7 @@ async def remove(session: Session, name: str, number: int | None, *, with_derive
 
 
 async def remove_ended(session: Session, name: str, number: int | None) -> Removed:
-    """Delete the rows of a data set's ended grants. The result is that of the last version, and has the others."""
+    """Delete a fetched data set's `leftovers`. The result is that of the last version, and has the others."""
     data = session.full_name(name)
     if number is not None or data_owner(data) == session.settings.org:
         raise InvalidArgument("the option `ended` takes another member's data set, as OWNER/NAME, and no version")
@@ -86,7 +87,11 @@ async def remove_ended(session: Session, name: str, number: int | None) -> Remov
         session.say(f"Version {damage.number} is damaged. To delete it, run: " + remove_command(session, damage))
     if not versions:
         raise InvalidArgument(
-            Message.of("the vault has no rows of {data} whose grant has ended; see: {lepton data list}", data=data)
+            Message.of(
+                "the vault has no rows of {data} whose grant has ended, or that its owner has retired; see: "
+                "{lepton data list}",
+                data=data,
+            )
         )
 
     notes = [f"This deletes version {version.number} of {name_of(session, version)}." for version in versions]
@@ -231,6 +236,7 @@ def _remaining_rows(session: Session, vault: Vault, places: Whereabouts, deleted
                 )
         yield from derived_access(shown, places, time.time_ns() // 1_000_000)
     yield from sent_files(places)
+    yield from exported_files(Folder(session.folder), deleted)
 
 
 def _uses(session: Session, version: Version) -> list[Use]:

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from node.api.data_results import Erased
+from node.api.datasets.exported_files import exported_files
 from node.api.datasets.removal import delete, name_of, remove_command
 from node.api.exclusions.filtering import merged_lists
 from node.api.exclusions.overlaps import other_data_sets_with, relatives_with
@@ -49,6 +50,7 @@ async def erase(session: Session, name: str | None) -> Erased:
     places = await run_in_thread(lambda: locate(session, named))
     scope = {*places.named, *places.descendants}
     versions = [version for version, cause in retired if scope & {version.data, vault.full_name(cause)}]
+    retired_in_scope = tuple(versions)
     erased = {vault.full_name(each.name) for each in vault.records.traces() if retiring_data_set(folder, each.root)}
     affected = (scope & (excluded | erased)) | {version.data for version in versions}
 
@@ -70,8 +72,8 @@ async def erase(session: Session, name: str | None) -> Erased:
     if versions or inputs:
         session.confirm(_question(session, versions, replaceable, inputs))
 
-    for each in sorted({version.name for version in replaceable}):
-        failed = await _replace(session, vault, each)
+    for data_set in sorted({version.name for version in replaceable}):
+        failed = await _replace(session, vault, data_set)
         staying += [finding for finding in failed if finding.version in replaceable]
     versions = _except(versions, staying)
     kept[:0] = [finding.advice for finding in staying]
@@ -86,7 +88,7 @@ async def erase(session: Session, name: str | None) -> Erased:
             f"Could not delete the chunks of version {each.version} of {each.name}: {each.strays.fault}. To retry, "
             "run: lepton data verify"
         )
-    unreachable = await run_in_thread(lambda: tuple(_unreachable(session, vault, affected)))
+    unreachable = await run_in_thread(lambda: tuple(_unreachable(session, vault, affected, retired_in_scope)))
     return Erased(tuple(removed), tuple(kept), unreachable)
 
 
@@ -159,7 +161,9 @@ def _known(session: Session, vault: Vault, name: str, excluded: Collection[str])
     return data
 
 
-def _unreachable(session: Session, vault: Vault, data_sets: Collection[str]) -> Iterator[str]:
+def _unreachable(
+    session: Session, vault: Vault, data_sets: Collection[str], retired: Collection[Version]
+) -> Iterator[str]:
     if not data_sets:
         return
     folder = Folder(session.folder)
@@ -175,4 +179,8 @@ def _unreachable(session: Session, vault: Vault, data_sets: Collection[str]) -> 
     yield from fetched_sources(folder, vault, places)
     yield from sent_files(places)
     yield from untraced(places)
+    # An earlier command may have erased the version.
+    yield from exported_files(
+        folder, retired, lambda data, root: data in data_sets and bool(retiring_data_set(folder, root))
+    )
     yield _OUTSIDE

@@ -24,7 +24,8 @@ async def resume(session: Session, name: str, number: int | None) -> None:
     data = f"{session.settings.org}/{name}"
     await run_in_thread(lambda: check_for_losses(vault, folder, name, registered_versions(folder, data)))
     missing = vault.pauses.missing(name)
-    if vault.records.numbers(name) and await run_in_thread(lambda: is_restored(folder)):
+    was_restored = await run_in_thread(lambda: is_restored(folder))
+    if was_restored and vault.records.numbers(name):
         # This ends the pause only for commands. The daemon waits for a new block in any case.
         missing[restore_id(folder)] = "any change since the backup"
     if missing and number is not None:

@@ -10,6 +10,7 @@ from node.api.errors import InvalidArgument
 from node.api.oversight.stopping import shown_to
 from node.api.session import Session
 from node.app.consent.entries.agreement_limit import AgreementLimit
+from node.app.consent.entries.comparisons import comparison_risks
 from node.app.consent.entries.grant_terms import requested_terms
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.unpublished_terms import needs_terms, why_not_grantable
@@ -128,6 +129,7 @@ def review_grant(session: Session, request: Request, options: GrantOptions) -> t
                 raise InvalidArgument(reason)
         if (agreement := access.agreement_terms(state, terms.agreement)) is not None:
             terms = terms.within(agreement, basis.data)
+        warnings += comparison_risks(shown, basis.data, basis.recipient, terms)
         versions = _stored_versions(session, state, basis.data, terms)
     if missing := set(options.versions).difference(version["version"] for version in versions):
         raise InvalidArgument(f"version {min(missing)} of {basis.data} is not in your vault; choose another")

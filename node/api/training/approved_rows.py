@@ -79,7 +79,7 @@ async def approved_data_of(
                     "data-exported",
                     data=data,
                     version=selection.number,
-                    to=export,
+                    to=Path.cwd() / export,
                     model=job["id"],
                     model_sha256=version["model"],
                 )

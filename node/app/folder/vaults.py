@@ -38,11 +38,11 @@ def stored_versions(folder: Folder, org: OrgId) -> dict[str, list[int]]:
 
 
 def stored_records(folder: Folder, org: OrgId, data: str) -> list[Version]:
-    """The readable versions of `owner/name` in the member's vault, oldest first. Needs no key. Raises `OSError`."""
+    """The readable versions of `owner/name` in the member's vault, latest last. Needs no key. Raises `OSError`."""
     owner, _, name = data.partition("/")
     if not is_org_id(owner):
         return []
-    return records_of(folder, org, owner).look(name)[0]
+    return sorted(records_of(folder, org, owner).look(name)[0], key=lambda version: version.order)
 
 
 def latest_record(folder: Folder, org: OrgId, data: str) -> Version | None:

@@ -87,7 +87,12 @@ ROWS: Final = (
         "data.resume",
         ADMIN,
         "records",
-        Method("Confirm that a data set which a restore has paused lacks no exclusion.", None, {"name": Text}),
+        Method(
+            "Confirm that what a restore or an opt-out has paused has no excluded person.",
+            None,
+            {"name": Text},
+            {"version": Number | None},
+        ),
         commands=("data resume",),
     ),
     Operation(

@@ -21,7 +21,10 @@ def remove(
         bool, typer.Option("--with-derived", help="Also delete the versions that joins and linkages made from it.")
     ] = False,
     ended: Annotated[
-        bool, typer.Option("--ended", help="Delete all fetched versions whose grant has ended, and their joins.")
+        bool,
+        typer.Option(
+            "--ended", help="Delete all fetched versions that are retired or whose grant has ended, and their joins."
+        ),
     ] = False,
     yes: Yes = False,
 ) -> None:
@@ -52,8 +55,9 @@ def erase(
 ) -> None:
     """Delete all versions that opt-outs have retired, also in derived data sets.
 
-    The versions without the excluded persons stay. The command lists the copies that it cannot reach, such as replicas
-    and backups. It exits with status 1 if it has to leave something in your vault. See docs/opt-out.md.
+    It deletes a version only once a replacement has the other persons' rows. It lists the copies that it cannot reach,
+    such as replicas and exported files. It exits with status 1 if it has to leave something in your vault, such as a
+    paused version. See docs/opt-out.md.
 
     Example: lepton data erase patients
     """

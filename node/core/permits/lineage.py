@@ -131,7 +131,7 @@ class Lineage:
         self._origins: dict[str, tuple[Ancestor, ...]] = {}
         self._derivations: dict[tuple[str, Digest | None], Derivation] = {}
         self._originals: dict[Digest, Digest] = {}
-        self._parents: dict[Digest, Digest] = {}
+        self._replacements: dict[Digest, Replacement] = {}
         self._exclusions: list[Exclusion] = []
         self._retired: dict[Digest, str] = {}
         self._copies: dict[str, tuple[Copy, ...]] = {}
@@ -146,7 +146,7 @@ class Lineage:
                 self._exclusions.append(entry)
                 self._retired.update(dict.fromkeys(entry.retired, entry.data))
             case Replacement():
-                self._parents[entry.root] = entry.parent
+                self._replacements[entry.root] = entry
                 self._originals[entry.root] = self.original(entry.parent)
             case Copy():
                 self._copies[entry.permit] = (*self.copies(entry.permit), entry)
@@ -205,9 +205,9 @@ class Lineage:
         """The version from which exclusions have made this one; otherwise the version itself."""
         return self._originals.get(root, root)
 
-    def parent(self, root: Digest) -> Digest | None:
-        """The version that this one has replaced, if any."""
-        return self._parents.get(root)
+    def replacement(self, root: Digest) -> Replacement | None:
+        """The entry for this version, if it has replaced another."""
+        return self._replacements.get(root)
 
     def exclusions(self, data: str | None = None) -> list[Exclusion]:
         """Those from a data set, or from all, oldest first."""

@@ -202,6 +202,14 @@ class Records:
         """Whether the version with this fingerprint, and this number on the ledger, was deleted from this vault."""
         return (self._folder / name / f"{root.hex()}.removed").exists() or number <= self._last_unidentified(name)
 
+    def mark_retired_by_owner(self, version: Version) -> None:
+        """For a fetched version. The mark outlasts it, because its joins have the same rows. Raises `OSError`."""
+        self._write(self._folder / version.name / f"{version.root.hex()}.retired", b"")
+
+    def is_retired_by_owner(self, name: str, root: Digest) -> bool:
+        """Whether the owner of a fetched version has said that it is retired."""
+        return (self._folder / name / f"{root.hex()}.retired").exists()
+
     def traces(self) -> list[Trace]:
         """Those of all removed versions. A replica may have brought one back since."""
         return list(filter(None, map(read_trace, sorted(self._folder.glob("*/*.removed")))))

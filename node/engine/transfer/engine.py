@@ -21,6 +21,7 @@ from node.engine.transfer.copies import CopyKeeper, NoCopy, Restorer
 from node.engine.transfer.failures import failure_reason, isolate_errors
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
 from node.engine.transfer.library import Library
+from node.engine.transfer.retirements import RetirementWatch
 from node.engine.transfer.sealing import DataKeyOf, Sealing, Submit
 from node.engine.transfer.serving import Server
 from node.engine.transfer.target import DownloadTarget
@@ -121,6 +122,7 @@ class TransferEngine(Capability):
             bytes_max=parts.replica_bytes,
         )
         self._restorer = Restorer(parts.org, parts.state, parts.fetcher, library, parts.vault, parts.data_private_keys)
+        self.retirements = RetirementWatch(parts.state, parts.fetcher, parts.vault)
         self._fetches: dict[Digest, FetchStatus] = {}
         self._copying: set[tuple[str, int]] = set()
         self._block = asyncio.Event()
@@ -130,6 +132,8 @@ class TransferEngine(Capability):
         """Wake the loop if the block may start or end a transfer."""
         if touches(writes, *CONTRACTS_FOLLOWED):
             self._wake()
+        if touches(writes, sharing.NAME):
+            self.retirements.on_registration()
 
     def served(self) -> Iterable[Served[Any]]:
         """Requests for datasets, their keys and their copies."""
@@ -139,6 +143,7 @@ class TransferEngine(Capability):
         """Run until cancelled. Raises `OSError` if the disk fails outside of a single transfer."""
         await asyncio.to_thread(self._fetcher.tidy)
         async with asyncio.TaskGroup() as group:
+            group.create_task(self.retirements.run())
             while True:
                 # Take the event now, to notice a block that comes during the check.
                 next_block = self._block

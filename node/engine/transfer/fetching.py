@@ -5,7 +5,7 @@ its files are deleted.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 
@@ -157,9 +157,7 @@ class VersionFetcher:
             if progress.target is not None and progress.target.done:
                 continue
             reasons = await self._fetcher.refusals(owner, request, ENVELOPE_BYTES_MAX)
-            # A relay can invent a refusal, so all of them must report the same one.
-            answers = {_refusal_in(reason) for reason in reasons.values()}
-            if len(answers) != 1 or (refusal := answers.pop()) is None:
+            if (refusal := agreed_refusal(reasons)) is None:
                 continue
             speaker = owner if ChunkSource(owner) in reasons else f"the relays report that {owner}"
             answer = f'the ledger shows a grant, but {speaker} answers "{refusal.value}"'
@@ -296,6 +294,12 @@ class VersionFetcher:
         )
         vault.received(version.owner).keep(version)
         self._downloads.forget(download.fetch)
+
+
+def agreed_refusal(reasons: Mapping[ChunkSource, str]) -> Refusal | None:
+    """A relay can invent a refusal, so all of them must report the same one."""
+    answers = {_refusal_in(reason) for reason in reasons.values()}
+    return answers.pop() if len(answers) == 1 else None
 
 
 def _refusal_in(reason: str) -> Refusal | None:

@@ -22,12 +22,14 @@ from node.ledger.state import Readable
 
 @dataclass(frozen=True, slots=True)
 class Leftover:
-    """A stored version that has rows of a grant which has ended."""
+    """A stored version that has rows of a grant which has ended, or of a version that its owner has retired."""
 
     source: str
     """The other member's data set."""
     version: Version
     """Of that data set, or of one that is derived from it."""
+    has_ended: bool
+    """Whether the grant has."""
 
 
 def own_requests(state: Readable, org: OrgId, data: str, wanted: State) -> Iterator[Digest]:
@@ -77,18 +79,26 @@ def end_of(state: Readable, grant: Digest, time_ms: int) -> Refusal | None:
 
 def leftovers(folder: Folder, org: OrgId, state: Readable, time_ms: int) -> Iterator[Leftover]:
     """What this member should delete, with the derived versions first."""
+
+    def is_retired(data: str, root: Digest) -> bool:
+        owner, _, name = data.partition("/")
+        return records_of(folder, org, owner).is_retired_by_owner(name, root)
+
     lineage = lineage_of(folder)
     for data in lineage.derived():
         ended = {each.grant for each in lineage.origins(data) if each.grant and end_of(state, each.grant, time_ms)}
-        if not ended:
+        retired = {each.root for each in lineage.ancestors(data) if each.grant and is_retired(each.data, each.root)}
+        if not ended and not retired:
             continue
         for version in stored_records(folder, org, data):
             ancestors = lineage.fetched_at(data, version.copy_of or version.root)
-            sources = {each.data for each in ancestors if each.grant in ended}
-            yield from (Leftover(source, version) for source in sorted(sources))
+            for source in sorted({each.data for each in ancestors if each.grant in ended or each.root in retired}):
+                has_ended = any(each.data == source and each.grant in ended for each in ancestors)
+                yield Leftover(source, version, has_ended)
     for version in _fetched_versions(folder, org):
-        if all(end_of(state, grant, time_ms) for grant in holding_grants(state, org, version)):
-            yield Leftover(version.data, version)
+        has_ended = all(end_of(state, grant, time_ms) for grant in holding_grants(state, org, version))
+        if has_ended or is_retired(version.data, version.root):
+            yield Leftover(version.data, version, has_ended)
 
 
 def holds_rows(folder: Folder, state: Readable, grant: Basis) -> bool:

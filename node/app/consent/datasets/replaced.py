@@ -18,8 +18,8 @@ def unreplaced_versions(folder: Folder, records: Records, name: str) -> list[Ver
     lineage = lineage_of(folder)
     stored = records.look(name)[0]
     # A replacement that was removed counts, or the next opt-out would bring its rows back.
-    known = {each.root for each in (*stored, *records.traces())}
-    replaced = {lineage.parent(root) for root in known}
+    known = {version.root for version in stored} | {trace.root for trace in records.traces()}
+    replaced = {entry.parent for entry in map(lineage.replacement, known) if entry is not None}
     retired = {version.root for version in stored if retired_by(folder.vault, version.root)}
     # Release 0.7.0 recorded its study copies only in the vault, and a command may be killed before it records one.
     families = defaultdict[Digest, list[Version]](list)
@@ -35,4 +35,7 @@ def unreplaced_versions(folder: Folder, records: Records, name: str) -> list[Ver
 
 def paused_versions(folder: Folder, records: Records, name: str) -> list[Version]:
     """Those of them that are retired. Each may have the last copy of other persons' rows."""
-    return [each for each in unreplaced_versions(folder, records, name) if retiring_data_set(folder, each.root)]
+    retired = {each.root for each in records.look(name)[0] if retiring_data_set(folder, each.root)}
+    if not retired:
+        return []
+    return [each for each in unreplaced_versions(folder, records, name) if each.root in retired]

@@ -5,6 +5,7 @@ from functools import partial
 
 from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.access_rules import extended_by_rule
+from node.app.consent.entries.comparisons import comparable_versions
 from node.app.consent.entries.grant_terms import own_terms
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.version_numbers import pinned_version
@@ -12,8 +13,8 @@ from node.app.consent.lifecycle.gate import Gate
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
 from node.base.types import Digest
-from node.core.permits import Entry, Journal, Refusal
-from node.ledger.contracts import access
+from node.core.permits import Entry, Journal, Kind, Name, Refusal
+from node.ledger.contracts import access, sharing
 
 
 def decide_version(
@@ -42,6 +43,8 @@ def why_other_version(shown: Shown, folder: Folder, basis: access.Basis, number:
     version = pinned_version(shown, basis.data, number)
     if version is None:
         return Refusal.OTHER_TERMS
+    if terms.versions is not None and _is_unaccepted_replacement(shown, basis, version):
+        return Refusal.OTHER_VERSION
     if terms.columns is None:
         return None
     # The vault's record counts, because the ledger could hide a column.
@@ -49,3 +52,15 @@ def why_other_version(shown: Shown, folder: Folder, basis: access.Basis, number:
         if record.root == version.commitment and not terms.unlisted(column.name for column in record.columns):
             return None
     return Refusal.OTHER_VERSION
+
+
+def _is_unaccepted_replacement(shown: Shown, basis: access.Basis, version: sharing.DataSet) -> bool:
+    """An agreement can list a number before an opt-out takes it. Only a person's later grant accepts that risk."""
+    replacement = shown.journal.lineage.replacement(version.commitment)
+    grant = shown.journal.last(Name.of(Kind.GRANT, basis.id))
+    if replacement is None or grant is None:
+        return False
+    granted_ms = shown.journal.history(grant.name)[0].time_ms
+    if not grant.family and granted_ms >= replacement.time_ms:
+        return False
+    return version.number in comparable_versions(shown, basis.data, basis.recipient)

@@ -5,6 +5,7 @@ from typing import Final
 
 from node.app.consent.entries.access_rules import GRANTS, counted
 from node.app.consent.entries.agreement_limit import AgreementLimit
+from node.app.consent.entries.comparisons import comparison_risks
 from node.app.consent.entries.grant_terms import requested_terms, stated_terms
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.stops import new_stops
@@ -165,7 +166,8 @@ def _consent_rows(shown: Shown, basis: access.Basis, terms: access.GrantTerms) -
     document = terms_document(terms)
     use = f"{', '.join(document['operations'])} by {basis.recipient}"
     _, *limits = terms_rows(document)
-    rows = (("data", basis.data), ("use", use), ("purpose", basis.purpose), *limits)
+    risks = (("warning", risk) for risk in comparison_risks(shown, basis.data, basis.recipient, terms))
+    rows = (("data", basis.data), ("use", use), ("purpose", basis.purpose), *limits, *risks)
     if document["agreement"] is not None:
         return (*rows, ("agreement", document["agreement"]))
     return (*rows, ("agreement", "none"), *_exception_rows(shown, basis.data, basis.recipient))

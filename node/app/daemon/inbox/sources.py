@@ -195,9 +195,9 @@ def _paused_versions(context: Context) -> Iterator[InboxItem]:
 
 
 def _deletions(context: Context) -> Iterator[InboxItem]:
-    due = leftovers(context.folder, context.shown.org, context.shown.state, context.now_ms)
+    due = list(leftovers(context.folder, context.shown.org, context.shown.state, context.now_ms))
     for data in sorted({leftover.source for leftover in due}):
-        yield InboxItem(
+        item = InboxItem(
             id=data,
             text="Your grant for {data} has ended: delete its rows, and the data sets that were joined from them",
             facts={"data": data},
@@ -206,6 +206,13 @@ def _deletions(context: Context) -> Iterator[InboxItem]:
             command=Message.of("{lepton data remove} {data} --ended", data=data),
             operation="data.remove",
         )
+        if not any(leftover.has_ended for leftover in due if leftover.source == data):
+            item = replace(
+                item,
+                text="An opt-out has retired a version of {data} that you fetched: delete it, and its joins",
+                title="A fetched version was retired, and its rows wait for deletion",
+            )
+        yield item
 
 
 SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
