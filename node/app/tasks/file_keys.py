@@ -7,12 +7,15 @@ from pathlib import Path
 
 from node.app.folder.settings import Folder
 from node.base.crypto.task_files import task_key
+from node.base.extras import optional_imports
 from node.edge.rpc import OperatorError, topics
-from node.edge.rpc.client import query_blocking
 from node.edge.storage import load_data_keys
 from node.engine.tasks.cipher import TaskKeys
 from node.engine.tasks.own_inputs import DataKeys
 from node.ledger.state import Readable
+
+with optional_imports("grpc"):
+    from node.edge.rpc.client import query_blocking
 
 _daemons: dict[Path, DataKeys] = {}
 """Those in this process. A blocking call from their own event loop would never get an answer."""

@@ -12,6 +12,7 @@ from typing import Protocol
 
 from node.base.crypto import digest
 from node.base.free_space import NoSpace, available_bytes
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.base.work import FILES_BYTES_MAX, ItemResult, Resources, WorkEngine, WorkError, WorkRange, without_details
@@ -301,7 +302,7 @@ class RangeRunner:
         reason = str(error)
         if reason.startswith("The program"):
             self._task_store.keep_log(range_.task, range_.item, _all_failed(1, reason)[0])
-            reason = f"{without_details(reason)}. For the reason, run: lepton task logs {range_.task.hex()[:12]}"
+            reason = f"{without_details(reason)}. {_see_logs(range_.task)}"
         self._log(f"cannot run task {range_.task.hex()[:12]}: {reason}")
 
     async def _run_spans(self, run: _Running, inputs: Inputs, spans: list[Span]) -> None:
@@ -378,14 +379,17 @@ class RangeRunner:
         if item.failure is None:
             return item.model_copy(update={"log": ""})
         if (failure := redacted(item.failure, self._org)) != item.failure:
-            short = range_.task.hex()[:12]
-            self._log(f"task {short} failed on this member's data; for the reason, run: lepton task logs {short}")
+            self._log(f"task {range_.task.hex()[:12]} failed on this member's data. {_see_logs(range_.task)}")
         return Outcome(seconds=item.seconds, failure=failure)
 
 
 async def _flush(journal: ItemJournal) -> None:
     if journal.needs_flush:
         await asyncio.to_thread(journal.flush)
+
+
+def _see_logs(task: Digest) -> str:
+    return Message.of("For the reason, run: {lepton task logs} {id}", id=task.hex()[:12])
 
 
 def _public_reason(error: WorkError, source: str) -> str:
