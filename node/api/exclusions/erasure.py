@@ -20,6 +20,7 @@ from node.api.exclusions.remains import (
 )
 from node.api.exclusions.replacement import Finding, examine, replace_paused
 from node.api.exclusions.steps import register_replacement
+from node.api.exclusions.task_traces import TaskTraces, result_notes, running_notes, task_traces
 from node.api.oversight.stop_notes import sent_files
 from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
@@ -33,8 +34,8 @@ from node.edge.vault import Vault, Version
 _OUTSIDE: Final = (
     "Backups from before the erasure, your original and extracted files, plain files in your member's data folder, "
     "saved predictions, temporary lepton-* folders that a killed process has left, and the models, results and outputs "
-    "of jobs, studies and tasks are not changed. The vault keeps the excluded ids, encrypted, to apply them to later "
-    "versions."
+    "of jobs and studies, and the finished results of tasks, are not changed. The vault keeps the excluded ids, "
+    "encrypted, to apply them to later versions."
 )
 
 
@@ -69,8 +70,10 @@ async def erase(session: Session, name: str | None) -> Erased:
     versions = _except(versions, staying)
     attachments = (await run_in_thread(lambda: locate(session, affected))).attachments
     inputs = {each.permit.name.subject[:12]: each.leftovers for each in attachments if each.leftovers}
-    if versions or inputs:
-        session.confirm(_question(session, versions, replaceable, inputs))
+    readers = await run_in_thread(lambda: list(task_traces(folder, affected)))
+    logged = [reader for reader in readers if reader.files]
+    if versions or inputs or logged:
+        session.confirm(_question(session, versions, replaceable, inputs, logged))
 
     for data_set in sorted({version.name for version in replaceable}):
         failed = await _replace(session, vault, data_set)
@@ -81,6 +84,10 @@ async def erase(session: Session, name: str | None) -> Erased:
         for path in paths:
             path.unlink(missing_ok=True)
         session.say(f"deleted the input files of task {task}")
+    for reader in logged:
+        await run_in_thread(reader.delete)
+        session.say(f"deleted the logs and unsent results of task {reader.name}")
+    kept += running_notes(readers)
     # The opt-out has already ended or paused their uses.
     removed = [replace(await delete(session, vault, version), ended=()) for version in versions]
     for each in (each for each in removed if each.strays.fault):
@@ -89,7 +96,7 @@ async def erase(session: Session, name: str | None) -> Erased:
             "run: lepton data verify"
         )
     unreachable = await run_in_thread(lambda: tuple(_unreachable(session, vault, affected, retired_in_scope)))
-    return Erased(tuple(removed), tuple(kept), unreachable)
+    return Erased(tuple(removed), tuple(kept), (*result_notes(readers), *unreachable))
 
 
 def erasure_advice(session: Session, vault: Vault, places: Whereabouts) -> Iterator[str]:
@@ -125,11 +132,16 @@ async def _replace(session: Session, vault: Vault, name: str) -> list[Finding]:
 
 
 def _question(
-    session: Session, versions: Collection[Version], replaceable: Collection[Version], tasks: Collection[str]
+    session: Session,
+    versions: Collection[Version],
+    replaceable: Collection[Version],
+    tasks: Collection[str],
+    readers: Collection[TaskTraces],
 ) -> Question:
     notes = [f"This first copies the other persons of version {each.number} of {each.name}." for each in replaceable]
     notes += [f"This deletes version {each.number} of {name_of(session, each)}." for each in versions]
     notes += [f"This deletes the input files of task {task}, which has ended." for task in tasks]
+    notes += [f"This deletes the logs and unsent results of task {reader.name}." for reader in readers]
     what = counted(len(versions), "retired version") if versions else "these files"
     return Question(words=f"Erase {what}? This cannot be undone.", notes=tuple(notes))
 

@@ -19,7 +19,7 @@ _IMPORT: Final = re.compile(r"\bfrom\b[ \t.]*+(\w[\w.]*+)?[ \t]*+import\b | \bim
 def imported_names(source: str) -> set[str]:
     """The full names after `import` and `from`, such as `os.path`, without leading dots."""
     code = _COMMENT_OR_STRING.sub(" ", source).replace("\\\n", " ")
-    names = set()
+    names: set[str] = set()
     for match in _IMPORT.finditer(code):
         for clause in (match[1] or match[2] or "").split(","):
             # Without the alias of `NAME as ALIAS`.

@@ -1,0 +1,79 @@
+"""What tasks have stored from retired versions: an erasure deletes their files, and lists their finished results."""
+
+import shutil
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.app.consent.datasets.lineage import retiring_data_set
+from node.app.consent.entries.task_versions import tasks_that_read
+from node.app.consent.lifecycle.store import journal_of
+from node.app.folder.settings import Folder
+from node.base.messages import Message
+from node.base.types import Digest
+from node.engine.tasks import TaskStore
+from node.engine.tasks.items import with_earlier
+
+_RANGES = f"{'[0-9]' * 7}*"
+
+
+@dataclass(frozen=True, slots=True)
+class TaskTraces:
+    """What this member has of a task that has read a retired version, or of a retry of such a task."""
+
+    task: Digest
+    files: tuple[Path, ...]
+    """The logs, the held and unsent results, and the records of the items' attempts."""
+    results: Path | None
+    """The results folder, if the task is this member's."""
+    is_running: bool
+
+    @property
+    def name(self) -> str:
+        """How people name the task."""
+        return self.task.hex()[:12]
+
+    def delete(self) -> None:
+        """Delete `files`. Blocks, and raises `OSError`."""
+        for path in self.files:
+            # The daemon may be deleting it too, so only what then remains is an error.
+            shutil.rmtree(path, ignore_errors=True)
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink(missing_ok=True)
+
+
+def task_traces(folder: Folder, data_sets: Collection[str]) -> Iterator[TaskTraces]:
+    """The tasks that have read a retired version of these data sets. Blocks, and raises `OSError`."""
+    store, readers = TaskStore(folder.tasks), set()
+    for task, roots in tasks_that_read(journal_of(folder).read(), data_sets):
+        # Release 0.6.0 didn't record the version.
+        if not roots or any(retiring_data_set(folder, root) for root in roots):
+            readers.add(task)
+    retries = {task for task in store.own_tasks() if readers.intersection(with_earlier(store, task))}
+    for task in sorted(readers | retries):
+        results, is_running = store.results(task), store.is_unfinished(task)
+        files = [path for path in store.folders_of(task) if path.parent.name in ("logs", "runs")]
+        if not is_running:
+            files += [*results.glob(_RANGES), *results.glob("ranges")]
+        yield TaskTraces(task, tuple(files), results if results.exists() else None, is_running)
+
+
+def running_notes(traces: Collection[TaskTraces]) -> Iterator[str]:
+    """Why the collected items of this member's unfinished tasks stay."""
+    for each in (each for each in traces if each.is_running):
+        yield Message.of(
+            "Task {id} has read excluded persons, and has not ended. To delete its results, run: {lepton task stop} "
+            "{id}, and then: lepton purge {id}",
+            id=each.name,
+        )
+
+
+def result_notes(traces: Collection[TaskTraces]) -> Iterator[str]:
+    """The finished results, which users' programs read."""
+    for each in (each for each in traces if each.results is not None and not each.is_running):
+        yield (
+            f"The results of task {each.name} in {each.results} were computed from excluded persons, and may quote "
+            f"them. To delete them, run: lepton purge {each.name}"
+        )
