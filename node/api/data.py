@@ -444,7 +444,9 @@ class Data:
         if new.schema is not None:
             checked = await check(self._session, table, new.schema, None, 3, (), in_rows)
             if checked.fit.misfits:
-                raise DoesNotFit(table.name, checked, "change the query, and add it with: lepton data add")
+                raise DoesNotFit(
+                    table.name, checked, Message.of("change the query, and add it with: {lepton data add}")
+                )
         origin = Origin(source, query, new.schema, snapshot.file.digest)
         return await register_version(self._session, vault, stream, new, in_rows, origin.to_bytes())
 

@@ -123,7 +123,7 @@ class LineageNode(TypedDict):
     is_stored: bool
     """Whether the vault still has this version."""
     is_outdated: bool
-    """Whether it is a join whose sources have changed. It is not set for sources."""
+    """Whether its sources have changed, or a newer version can be fetched. It is not set for sources."""
     sources: list["LineageNode"]
     descendants: list["LineageNode"]
     uses: list[LineageUse]

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from node.api.compute.stores import task_store_of
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.api.training.files import program_of
@@ -107,9 +108,6 @@ class Programs:
         (task,) = await self._session.client.query(topics.TASKS, task=id_)
         if source := TASK_PROGRAMS.source_for(task["program"]):
             return Program(kind="program", source=source)
-        # Imported lazily: the small client has no store of tasks.
-        from node.api.compute.stores import task_store_of
-
         task_store = task_store_of(self._session)
         try:
             inputs = read_inputs(task_store.document(Digest(bytes.fromhex(id_)), task["inputs"]))

@@ -12,6 +12,8 @@ import pytest
 
 from node.app.consent.datasets.lineage import record_exclusion
 from node.app.consent.entries.following import follow_permit
+from node.app.consent.entries.linkage_repeats import Repeats, with_repeats
+from node.app.consent.entries.linkages import choices_of
 from node.app.consent.entries.shown import Shown, budget_permit
 from node.app.consent.entries.task_approvals import ApprovalTerms, ApprovedVersion, new_approval
 from node.app.daemon.job_files import JobFileRequest
@@ -130,6 +132,11 @@ async def permit_every_kind(net, copy):
     options = {"data_set": COHORT, "id_columns": ["id"], "ids_max": 100}
     linkage = (await m1.backend.linkages.propose(linkage_terms, options)).transaction
     exits[Name.of(Kind.LINKAGE, linkage)] = serving(MessageRequest(linkage, bytes(32), 0))
+    # A repeat would use the same version.
+    linked = m1.journal.read().permit(Name.of(Kind.LINKAGE, linkage))
+    repeat, *_ = with_repeats(m1.journal.read(), linked, Repeats(CHANGE, expires_ms, choices_of(linked), "tests", 0))
+    m1.journal.append(repeat)
+    exits[repeat.name] = exits[linked.name]
 
     study = await net.propose(EXACT, kinds=("glm",))
     await net.approve("m1", "", data_set=COHORT, choices=ACCEPT)

@@ -1,8 +1,11 @@
 """The partner's daemon approves repeats of a linkage only within what its people have approved in advance."""
 
+from functools import partial
+
 import pytest
 
 from node.api import DaemonRefused
+from node.app.consent.entries.linkage_repeats import why_not_repeated
 from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.linkages.channel import MessageRequest
 from node.app.folder.first_approvals import FirstApprovals
@@ -107,6 +110,10 @@ async def test_repeats_end_with_a_stop_a_restore_or_the_agreement(tmp_path):
 
         await net.approve(INSURER, third, id_columns=["nid"], repeat_under=scene.agreement.hex())
         await net.until(third, "done")
+        journal, state = journal_of(insurer.folder).read(), insurer.up.store.state
+        why_not = partial(why_not_repeated, journal, state, INSURER, Terms(BANK, INSURER, Purpose.MATCH, NID))
+        assert why_not(agreement_terms().expires_ms - 1) is None
+        assert "has expired" in why_not(agreement_terms().expires_ms)
         await say(net.cluster, BANK, agreements.NAME, "withdraw", agreements.Withdraw(scene.agreement, ""))
         assert "withdrawn from its agreement" in await scene.deferral(await scene.propose())
 

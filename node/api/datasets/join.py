@@ -9,7 +9,7 @@ from node.api.data_results import Joined
 from node.api.datasets.column_names import check_header
 from node.api.datasets.derivation import add_derived, deriving
 from node.api.datasets.registration import NewVersion
-from node.api.datasets.versions import read_derivations, warn_of_outdated_joins
+from node.api.datasets.versions import read_derivations, warn_of_outdated
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.authoring.files.checks.data import description_problems
@@ -51,7 +51,7 @@ async def join_data_sets(session: Session, sources: tuple[str, str], options: Jo
     if options.how not in ("inner", "left"):
         raise InvalidArgument(f"--how must be inner or left, got {options.how!r}")
     joined = await make_join(session, sources, options, new)
-    await warn_of_outdated_joins(session, [new.name])
+    await warn_of_outdated(session, [new.name])
     return joined
 
 

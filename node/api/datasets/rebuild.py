@@ -8,7 +8,7 @@ from node.api.data_results import Joined
 from node.api.datasets import relinking
 from node.api.datasets.join import JoinOptions, make_join
 from node.api.datasets.registration import NewVersion
-from node.api.datasets.versions import permitted_holders, read_derivations, warn_of_outdated_joins
+from node.api.datasets.versions import permitted_holders, read_derivations, warn_of_outdated
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.outdated import Derivations
@@ -38,7 +38,7 @@ async def rebuild(session: Session, names: Sequence[str], *, relink: bool) -> di
     await run.perform(copies=[] if named else sorted(derivations.stale_copies))
     if run.failures:
         raise InvalidArgument(_report(run.rebuilt, run.failures))
-    await warn_of_outdated_joins(session, [step.data for step in steps] if named else None)
+    await warn_of_outdated(session, [step.data for step in steps] if named else None)
     return run.rebuilt
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from node.api.arguments import require_none
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.column_names import check_header, new_name_warnings
-from node.api.datasets.versions import warn_of_outdated_joins
+from node.api.datasets.versions import warn_of_outdated
 from node.api.errors import InvalidArgument
 from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.oversight.stopping import shown_to
@@ -101,7 +101,7 @@ async def register_version(
     for note in await run_in_thread(lambda: list(_lost_limits(vault, version))):
         session.say(note)
     outcome = await publish_version(session, vault, version, new)
-    await warn_of_outdated_joins(session, [new.name])
+    await warn_of_outdated(session, [new.name])
     return version, outcome
 
 

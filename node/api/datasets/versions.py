@@ -129,7 +129,7 @@ async def check_before_reading(session: Session, version: Version, *, shows_rows
         session.say(await run_in_thread(lambda: derivations.warning(version.data)))
 
 
-async def warn_of_outdated_joins(session: Session, sources: Collection[str] | None) -> None:
+async def warn_of_outdated(session: Session, sources: Collection[str] | None) -> None:
     """Say which descendants of these data sets are out of date. Without `sources`, name all that are."""
 
     def warnings() -> list[str]:

@@ -163,7 +163,7 @@ def _outdated(context: Context) -> Iterator[InboxItem]:
             title="A join is out of date",
             # Notifications have this link, so it must not name an unregistered data set.
             page="/data#lineage",
-            command=f"lepton data rebuild {name}",
+            command=Message.of("{lepton data rebuild} {name}", name=name),
             operation="data.rebuild",
         )
         if derivations.needs_others(data):
