@@ -3,10 +3,13 @@
 import asyncio
 import json
 import os
+import subprocess
+import sys
 from contextlib import suppress
 from pathlib import Path
 
 from node.api.compute.stores import task_store_of
+from node.engine.tasks.documents import Outcome
 from node.ledger.contracts.agreements import Operation
 from node.testing.cluster import Cluster
 from tests.tools.sharing import PURPOSE, add_rows, grant, use_held_keys
@@ -94,3 +97,16 @@ async def test_rows_are_plain_only_in_finished_results_and_an_erasure_deletes_th
     output = "".join(capfd.readouterr())
     assert "failed on this member's data" in output
     assert MARKER not in output
+
+
+async def test_command_in_another_process_reads_a_log_without_the_passphrase():
+    async with Cluster(1, network="memory") as cluster, cluster["m1"].connect() as owner:
+        task_store_of(owner._session).keep_log(bytes(32), 0, Outcome(seconds=0, log=MARKER))
+        assert plain_copies(cluster["m1"]) == set()
+        command = sys.executable, "-m", "node.cli", "--dir", cluster["m1"].folder.root, "task", "logs", "0" * 64, "0"
+
+        done = await asyncio.to_thread(
+            subprocess.run, command, stdin=subprocess.DEVNULL, capture_output=True, text=True
+        )
+
+    assert MARKER in done.stdout, done.stderr
