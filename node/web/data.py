@@ -9,6 +9,7 @@ from node.api import InvalidArgument, Member
 from node.api.cited_documents import new_salt
 from node.api.datasets.catalog_overview import overview
 from node.api.membership.readers import readers_notes
+from node.app.consent.datasets.intermediates import intermediates
 from node.app.consent.datasets.outdated import derivations_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
@@ -31,6 +32,7 @@ async def data(member: Member, request: Request) -> PageData:
         member.status(), member.data.list(), member.requests.list(), member.agreements.list()
     )
     org, budgets = status["org"], await member.privacy.show()
+    results = await _results(request, org)
     return PageData(
         "data.html",
         "Data",
@@ -42,6 +44,8 @@ async def data(member: Member, request: Request) -> PageData:
             "grants": [grant for data_set in sets for grant in data_set["grants"]],
             "uses": await _uses(member, request),
             "traced": await _traced(request, org),
+            "results": results,
+            "folded": {step for steps in results.values() for step in steps},
             "budgets": budgets,
             "requests": requests,
             "agreements": agreements,
@@ -159,6 +163,13 @@ async def _traced(request: Request, org: str) -> dict[str, bool]:
         return {name: f"{org}/{name}" in outdated for name, numbers in stored.items() if numbers}
 
     return await run_in_thread(read)
+
+
+async def _results(request: Request, org: str) -> dict[str, list[str]]:
+    """The intermediate data sets of each result. Like the rest of the lineage, they are not on the ledger."""
+    if not may(request, "data.lineage"):
+        return {}
+    return await run_in_thread(lambda: intermediates(Folder(request.app.state.folder), OrgId(org)))
 
 
 async def _uses(member: Member, request: Request) -> list[dict[str, object]]:

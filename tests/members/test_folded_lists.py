@@ -1,6 +1,7 @@
 """Lists show the intermediate data sets under their result."""
 
 import json
+import re
 
 from node.ledger.contracts.access import Operation
 from node.testing.cluster import Cluster
@@ -8,6 +9,7 @@ from tests.members.test_copies import PERSONS, VISITS
 from tests.members.test_join_lineage import printed_by
 from tests.members.test_opt_out import owner
 from tests.members.test_web import dashboard
+from tests.members.test_web_access import signed_in
 from tests.tools.sharing import add_rows, fetched, grant
 
 
@@ -33,6 +35,14 @@ async def test_matches_and_fetched_copies_are_folded_until_their_result_is_remov
             "m1/half": ["m1/all"],
             "m2/claims": ["m1/all"],
         }
+
+        page = (await admin.open("/data"))[2]
+        (folded,) = re.findall(r"<details><summary>Intermediate data sets of m1/all.*?</details>", page, re.DOTALL)
+        rows = [f'<th scope="row">{name}</th>' for name in ("m1/half", "m2/claims")]
+        assert [(row in folded, page.count(row)) for row in rows] == [(True, 1)] * 2
+        assert '<th scope="row">half</th>' not in page
+        page = (await (await signed_in(m1, login, "ana", roles=["analyst"])).open("/data"))[2]
+        assert ("m1/all" in page, '<th scope="row">half</th>' in page) == (False, True)
 
         await member.data.remove("all")
 
