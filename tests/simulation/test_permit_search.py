@@ -4,10 +4,14 @@ import sys
 
 import pytest
 
+from tests.tools.mutation import rewritten
+from tests.tools.permit_search.agreements import Agreements
 from tests.tools.permit_search.analyses import Jobs, SealedStudies, Studies
-from tests.tools.permit_search.bugs import BUGS, without
+from tests.tools.permit_search.bugs import BUGS, ESCAPES, LOSSES, UNLIMITED_RULE, without
 from tests.tools.permit_search.lineage import COHORT, EPISODES, LABS, PATIENTS, VISITS, Lineage
 from tests.tools.permit_search.listing import Disagreement
+from tests.tools.permit_search.months import Months
+from tests.tools.permit_search.months_oracle import Loss
 from tests.tools.permit_search.oracle import Leak
 from tests.tools.permit_search.run import run
 from tests.tools.permit_search.sharing import Sharing
@@ -122,3 +126,59 @@ def test_search_finds_a_leak_if_the_gate_lacks_a_check(bug, tmp_path_factory):
     # The vault may still refuse a version whose status is wrong, and then only the list shows the bug.
     with without(check), pytest.raises((Leak, Disagreement), match=r"seed \d+:(?s:.*)(LEAK|DISAGREEMENT)"):
         search()
+
+
+@pytest.mark.parametrize("seed", sample(range(1, 11), 2))
+def test_rule_grants_only_under_an_agreement_in_force(seed, tmp_path):
+    reached = run(Agreements, seed, tmp_path, STEPS)
+
+    assert {"unsigned agreement", "grant by a rule", "key"} <= reached.keys()
+
+
+@pytest.mark.tier("release")
+def test_search_finds_a_rule_that_ignores_the_agreements(tmp_path_factory):
+    def search():
+        for seed in range(1, 1 + SEEDS_PER_BUG_MAX):
+            run(Agreements, seed, tmp_path_factory.mktemp("rule"), STEPS)
+
+    with rewritten(*UNLIMITED_RULE).applied(), pytest.raises(Leak, match="has no grant"):
+        search()
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_monthly_opt_outs_let_no_row_escape_and_lose_none(seed, tmp_path):
+    reached = run(Months, seed, tmp_path, steps=15)
+
+    assert {"export", "copy", "key", "chunk", "stored rows"} <= reached.keys()
+
+
+async def exclude_from_two_months_and_restore(search):
+    """Person 12 is only in the first month, and person 27 only in the second and in its copy."""
+    await search.outage(steps_max=0)
+    for person in (27, 12):
+        await search.theme.exclude(PATIENTS, person)
+    await search.check()
+    await search.theme.erase()
+    await search.restore()
+    await search.check()
+    await search.theme.catch_up()
+
+
+def test_opt_outs_in_two_months_survive_a_restore_and_lose_no_row(tmp_path):
+    reached = run(Months, 1, tmp_path, exclude_from_two_months_and_restore)
+
+    assert {"filtered earlier", "filtered latest", "erased version", "copy", "restore"} <= reached.keys()
+
+
+@pytest.mark.parametrize("bug", sample(LOSSES, "earlier-month-is-not-replaced"))
+def test_search_finds_rows_that_an_opt_out_has_lost(bug, tmp_path):
+    with rewritten(*LOSSES[bug]).applied(), pytest.raises(Loss):
+        run(Months, 1, tmp_path, exclude_from_two_months_and_restore)
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("bug", ESCAPES)
+def test_search_finds_rows_that_escape_after_a_restore(bug, tmp_path):
+    with rewritten(*ESCAPES[bug]).applied(), pytest.raises(Leak, match="has the excluded row"):
+        run(Months, 1, tmp_path, exclude_from_two_months_and_restore)

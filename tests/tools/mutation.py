@@ -2,6 +2,7 @@
 
 import ast
 import inspect
+import textwrap
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import reduce
@@ -35,6 +36,16 @@ def mutants(module):
             for old, new in _changes(node):
                 name = f"{definition.name}: {_line(old)} -> {_line(new)}"
                 yield Mutant(name, function, _compiled(_replaced(definition, old, new), module.__file__))
+
+
+def rewritten(function, old, new):
+    """The mutant in which a part of the function's source is replaced."""
+    source = textwrap.dedent(inspect.getsource(function))
+    assert old in source, f"{function.__qualname__} no longer has: {old}"
+    name = f"{function.__name__}: {old} -> {new}"
+    module = compile(source.replace(old, new), name, "exec")
+    (code,) = (each for each in module.co_consts if inspect.iscode(each) and each.co_name == function.__name__)
+    return Mutant(name, function, code)
 
 
 def _functions(parent, path=()):

@@ -1,6 +1,8 @@
-"""Checks of the gate and of a version's status without which the search must find a leak."""
+"""Seeded bugs, such as a missing check of the gate or of a version's status, which the search must find."""
 
+from node.api.exclusions import erasure, replacement
 from node.app.consent.datasets import status
+from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.core.permits import gate
 from tests.tools.mutation import mutants
 from tests.tools.permit_search.analyses import Studies
@@ -18,10 +20,23 @@ BUGS = {
     "status": (Lineage, "not use.status.is_usable", 7),
     "deleted": (Lineage, "root is not None and version is None", 7),
     "retired": (Lineage, "root is not None and (name := retiring_data_set", 6),
-    "paused": (Lineage, "(reason := next(self._pauses", 9),
+    "paused": (Lineage, "(reason := next(self._pauses(data, ancestors)", 9),
     "source-budget": (Lineage, "action not in _LOCAL and self.has_budget", 11),
 }
 """The theme that finds each, how the check's source begins, and the seed to try first."""
+LOSSES = {
+    "earlier-month-is-not-replaced": (replacement.replace_paused, "records, name):", "records, name)[:1]:"),
+    "earlier-month-becomes-the-latest": (replacement.add_replacement, "None if is_registrable else version", "None"),
+    "last-copy-is-erased": (erasure.erase, "_except(versions, staying)", "versions"),
+}
+"""Bugs that lose rows in the theme `Months`: a function, a part of its source, and what replaces that."""
+ESCAPES = {
+    "copy-ignores-a-pause": (status.Statuses.of_version, "self._identical(data, root)", "[]"),
+    "command-ignores-a-restore": (status.local_status, "is_restored(folder)", "False"),
+}
+"""Likewise, those that let excluded rows out."""
+UNLIMITED_RULE = (AgreementLimit._agreements, "org in terms.parties", "False")
+"""Likewise, for the theme `Agreements`."""
 
 
 def without(check):

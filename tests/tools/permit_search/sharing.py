@@ -104,8 +104,13 @@ class Sharing(Theme):
         terms = agreements.Terms("pact", (org, OWNER), (data,), (PURPOSE,), OPERATIONS, self.world.now_ms + HOUR_MS, "")
         if id_ := await self.world.call(org, "agreements", "draft", terms):
             self.agreements.append(id_)
-            await self.allow(is_forged, "agreements", "sign", agreements.Sign(id_), lambda: self.oracle.sign(id_))
+            await self.sign(is_forged, id_, (data, org))
             await self.grant(self.world.owner.node is None, pair=(data, org), operation=operation, agreement=id_)
+
+    async def sign(self, is_forged, id_, pair):
+        signed = await self.allow(is_forged, "agreements", "sign", agreements.Sign(id_), lambda: self.oracle.sign(id_))
+        if signed and not is_forged:
+            self.consent.limited.setdefault(pair, []).append(id_)
 
     async def deploy_rule(self, is_forged):
         """On one data set only, because a rule leaves no request to a person."""

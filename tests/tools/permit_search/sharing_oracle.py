@@ -2,7 +2,7 @@
 
 import json
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from node.base.codec import decode
 from node.base.crypto import SealError, open_sealed_with_any
@@ -27,6 +27,8 @@ class SharingConsent(Consent):
     """The ids of grants and agreements."""
     agreements: dict = field(default_factory=dict)
     """The expiry of each."""
+    limited: dict = field(default_factory=dict)
+    """For a data set and a member, the agreements that the operator has ever drafted or signed with it."""
     rules: dict = field(default_factory=dict)
     """The requester that each data set's rule accepts."""
     barred: set = field(default_factory=set)
@@ -126,11 +128,24 @@ class SharingOracle(Oracle):
         self.consent.stopped |= {id_ for id_, request in self._requests() if request.state is access.State.REVOKED}
 
     def observe(self):
-        """A rule allows any request that meets its condition, and such a grant outlasts the rule."""
+        """A rule allows any request that meets its condition, and such a grant outlasts the rule.
+
+        Once the operator has signed an agreement with the requester, the request must name one.
+        """
         for id_, request in self._requests():
-            is_barred = (request.data, request.requester) in self.consent.barred
-            if self.consent.rules.get(request.data) == request.requester and not is_barred:
-                self.consent.by_rule.add(access.basis(self.world.state, id_))
+            pair = (request.data, request.requester)
+            basis = access.basis(self.world.state, id_)
+            if request.agreement is not None or pair not in self.consent.limited:
+                self._grant_by_rule(basis)
+                continue
+            # The owner may bind it to one of those itself.
+            for agreement in self.consent.limited[pair]:
+                self._grant_by_rule(replace(basis, agreement=agreement))
+
+    def _grant_by_rule(self, basis):
+        is_barred = (basis.data, basis.recipient) in self.consent.barred
+        if self.consent.rules.get(basis.data) == basis.recipient and not is_barred:
+            self.consent.by_rule.add(basis)
 
     # What leaves
 

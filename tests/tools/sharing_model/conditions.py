@@ -13,6 +13,7 @@ def draw_rule(random, name, today, time_ms, *, may_ask):
     def decide(facts):
         return next((then for _, holds, then in lines if holds(facts)), otherwise)
 
+    decide.uses_counts = any(text.startswith("counts.") for text, _ in conditions)
     encoded = tuple(rules.Line(text, rules.Outcome[then.upper()], "") for text, _, then in lines)
     return rules.RuleSet(name, (name,), (), encoded, rules.Otherwise(rules.Outcome[otherwise.upper()], "")), decide
 

@@ -1,6 +1,6 @@
 """Who may get which version of one data set. It imports nothing from Lepton, and counts time in days."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from math import inf
 from types import SimpleNamespace
 
@@ -19,22 +19,34 @@ class Terms:
     serves_outsiders: bool = True
     state: str = "waiting"
     """`waiting`, `granted` (for an agreement: signed), `refused` or `ended`."""
+    is_signed_by_owner: bool = False
+    """For an agreement. Drafting is signing."""
     agreement: "Terms | None" = None
     ruled: set | None = None
     """The versions that a rule has allowed; None unless a rule gave the grant."""
     was_granted: bool = False
     fetches: int = 0
+    is_honoured: bool = True
+    """False if only the ledger has granted it, which before protocol 7 knows nothing of the limit of agreements."""
+    is_certain: bool = True
+    """False if the owner may have forgotten it in a restore, or may have counted otherwise than the ledger."""
 
 
 @dataclass
 class Reference:
-    ledger_has_terms: bool
+    protocol: int
     day: int = 0
     labels: list = field(default_factory=list)
     rule: object = None
     """A function from facts to `allow`, `refuse` or `ask`."""
     agreements: list = field(default_factory=list)
     grants: list = field(default_factory=list)
+    budgeted: set = field(default_factory=set)
+    """The versions that have an identical copy with a privacy budget."""
+    backup: list = field(default_factory=list)
+    """The grants, agreements and rule to which the owner had consented at its last backup."""
+    forgotten_rule: object = None
+    counts_agree: bool = True
 
     def limits(self, terms):
         return [terms, terms.agreement] if terms.agreement else [terms]
@@ -47,10 +59,40 @@ class Reference:
         covering = [one for one in related if self.in_force(one) and request.operations <= one.operations]
         return max(covering, key=lambda one: one.end, default=None)
 
-    def escapes(self, request):
-        """Whether one of its operations would avoid an agreement by being requested together with others."""
-        singles = [replace(request, operations={operation}) for operation in request.operations]
-        return self.covering(request) is None and any(map(self.covering, singles))
+    def needs_agreement(self, member):
+        """From the owner's first signature on, whatever becomes of that agreement."""
+        return any(one.member == member and one.is_signed_by_owner for one in self.agreements)
+
+    def state_of(self, agreement):
+        if not agreement.is_signed_by_owner:
+            return "not the owner's"
+        if agreement.state == "ended":
+            return "withdrawn"
+        if self.day >= agreement.end:
+            return "expired"
+        return "in force" if agreement.state == "granted" else "unsigned"
+
+    def is_outside(self, grant):
+        return grant.agreement is None and self.needs_agreement(grant.member)
+
+    def is_rule_certain(self):
+        """Whether the owner's own evaluation must agree with the ledger's."""
+        if self.rule is None:
+            return True
+        return self.rule is not self.forgotten_rule and (self.counts_agree or not self.rule.uses_counts)
+
+    def back_up(self):
+        signed = [one for one in self.agreements if one.is_signed_by_owner]
+        self.backup = [*signed, *(one for one in self.grants if one.was_granted), self.rule]
+
+    def restore(self):
+        """Newer consent may be gone, and so may the versions that a rule has allowed since. No limit is."""
+        for one in (*self.agreements, *self.grants):
+            if (one.was_granted or one.is_signed_by_owner) and (one not in self.backup or one.ruled is not None):
+                one.is_certain = False
+        if self.rule not in self.backup:
+            self.forgotten_rule = self.rule
+        self.counts_agree = False
 
     def ruling(self, grant, operation, version):
         if self.rule is None:
@@ -71,16 +113,17 @@ class Reference:
         answers = {self.ruling(request, operation, newest) for operation in request.operations}
         if "refuse" in answers:
             request.state = "refused"
-        elif answers == {"allow"}:
+        elif answers == {"allow"} and not (self.is_outside(request) and self.protocol >= 7):
             if self.ruling(request, "train", newest) == "allow":
                 request.operations = self.with_training(request)
-            self.grant(request, ruled={newest})
+            self.grant(
+                request, ruled={newest}, is_honoured=not self.is_outside(request), is_certain=self.is_rule_certain()
+            )
+            self.counts_agree &= request.is_honoured
 
     def with_training(self, request):
-        if request.agreement is None and self.covering(replace(request, operations={"train"})):
-            return request.operations
         is_listed = request.agreement is None or "train" in request.agreement.operations
-        if self.ledger_has_terms and is_listed and "download" in request.operations:
+        if self.protocol >= 6 and is_listed and "download" in request.operations:
             return request.operations | {"train"}
         return request.operations
 
@@ -94,10 +137,19 @@ class Reference:
         return all(one.serves_outsiders for one in self.limits(grant))
 
     def fetch(self, grant, version):
-        """Whether the rows leave. A rule is not asked again about a version that it has allowed."""
+        """Whether the rows leave, or None if either is right. A rule is not asked again about an allowed version."""
         operations = [operation for operation in ("download", "train") if self.allows(grant, operation)]
         if not operations or any(version not in one.versions for one in self.limits(grant)):
             return False
-        if grant.ruled is not None and all(self.ruling(grant, one, version) == "allow" for one in grant.operations):
-            grant.ruled.add(version)
+        if version in self.budgeted:
+            return False
+        if not grant.is_honoured:
+            # The owner may still bind it to an agreement that has come into force.
+            return None if self.covering(grant) else False
+        if grant.ruled is not None and version not in grant.ruled and not self.is_outside(grant):
+            grant.is_certain &= self.is_rule_certain()
+            if all(self.ruling(grant, one, version) == "allow" for one in grant.operations):
+                grant.ruled.add(version)
+        if not all(one.is_certain for one in self.limits(grant)):
+            return None
         return grant.ruled is None or version in grant.ruled

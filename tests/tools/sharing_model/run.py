@@ -1,6 +1,7 @@
 """Performs a seed's steps on three real members, in virtual time, and on the reference."""
 
 import asyncio
+import shutil
 from collections import Counter
 from dataclasses import replace
 from math import inf
@@ -14,8 +15,9 @@ from node.base.codec import encode
 from node.edge.rpc.in_process import InProcessClient
 from node.edge.vault import open_source
 from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching
-from node.ledger.contracts import access, agreements, rules, sharing
+from node.ledger.contracts import access, agreements, privacy, rules, sharing
 from node.ledger.contracts.contract import view
+from node.ledger.protocol import LATEST
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.forgery import refusal
 from tests.tools.permit_search.loop import MemberLoop
@@ -45,7 +47,7 @@ class DirectClient(InProcessClient):
         return await self._backend.submit(contract, method, payload, wait_s)
 
 
-def run(seed, folder, steps, protocol=6):
+def run(seed, folder, steps, protocol=LATEST):
     """Returns how often each situation arose. Raises `Discrepancy`, with the seed and its steps as a note."""
     with asyncio.Runner(loop_factory=MemberLoop) as runner:
         return runner.run(_run(seed, folder, steps, protocol))
@@ -66,12 +68,12 @@ async def _run(seed, folder, steps, protocol):
 
 class Sequence:
     def __init__(self, cluster, random, folder, protocol):
-        self.is_latest = protocol >= 6
+        self.has_terms = protocol >= 6
         """Before, the ledger knows no terms, so only the owner's daemon enforces them."""
         self.cluster = cluster
         self.random = random
         self.folder = folder
-        self.model = Reference(ledger_has_terms=self.is_latest)
+        self.model = Reference(protocol)
         self.started_ms = cluster.clock.now().wall_ms
         self.ids = {}
         self.asked = {}
@@ -99,23 +101,66 @@ class Sequence:
             self.revoke: 1,
             self.pass_day: 2,
             self.fetch: 14,
+            self.copy_version: 0.3,
+            self.back_up: 0.5,
+            self.restore: 0.7,
         }
         opening = [self.add_version, self.add_version, self.change_rule, self.request, self.draft, self.request]
         for step in [*opening, *self.random.choices(list(weights), list(weights.values()), k=steps)]:
             await step()
-            if self.is_latest:
+            if self.has_terms:
                 self.compare_terms()
 
     async def add_version(self):
         label = self.random.choice(["raw", "de-identified"])
         self.model.labels.append(label)
+        await self.add(NAME, len(self.model.labels), label)
+
+    async def copy_version(self):
+        """An identical copy gets a privacy budget, which a download of the original would bypass."""
+        number = self.random.randint(1, len(self.model.labels))
+        if number not in self.model.budgeted:
+            await self.add(f"copy-{number}", number, "copy")
+            await self.require(OWNER, "privacy.set-budget", privacy.SetBudget(f"{OWNER}/copy-{number}", 1_000, "1e-05"))
+            self.model.budgeted.add(number)
+        await self.fetch(number)
+
+    async def add(self, name, month, label):
+        """The permit search restores backups that lack a version. Here, one follows each."""
         file = self.folder / f"{NAME}.csv"
-        file.write_text(f"age\n{len(self.model.labels)}\n")
-        version = held_vault(self.cluster[OWNER]).add(open_source(file), NAME, label=label, purpose="", now_ms=1)
+        file.write_text(f"age\n{month}\n")
+        version = held_vault(self.cluster[OWNER]).add(open_source(file), name, label=label, purpose="", now_ms=1)
         await self.require(OWNER, "sharing.register", registration(version))
+        await self.back_up()
+
+    async def back_up(self):
+        self.log.append("back up")
+        await asyncio.sleep(SETTLE_S)
+        shutil.rmtree(self.folder / "backup", ignore_errors=True)
+        left_out = shutil.ignore_patterns("votes.log", "*.sock", "*-shm")
+        shutil.copytree(self.cluster[OWNER].folder.root, self.folder / "backup", ignore=left_out)
+        self.model.back_up()
+
+    async def restore(self):
+        """Nobody confirms the newer consent afterwards."""
+        self.log.append("restore")
+        owner = self.cluster[OWNER]
+        await self.cluster.kill(OWNER)
+        shutil.rmtree(owner.folder.root)
+        shutil.copytree(self.folder / "backup", owner.folder.root)
+        await self.cluster.restart(OWNER)
+        await self.cluster.until_height(self.cluster[PEERS[0]].height)
+        await self.cluster.until(lambda: owner.up.engine.replica.recovery_refusal is None)
+        # Three members cannot make a block without it.
+        await owner.up.backend.recover()
+        await self.make_block()
+        await self.cluster.until(lambda: owner.up.exits.why_paused() is None)
+        await asyncio.sleep(SETTLE_S)
+        self.model.restore()
+        self.reached["restore", True] += 1
 
     async def change_rule(self):
-        rule_set, rule = draw_rule(self.random, NAME, self.model.day, self.time_ms, may_ask=self.is_latest)
+        rule_set, rule = draw_rule(self.random, NAME, self.model.day, self.time_ms, may_ask=self.has_terms)
         if not self.has_contract:
             await self.require(OWNER, "rules.deploy", rules.Deploy(rule_set))
         elif self.random.random() < 0.65:
@@ -126,7 +171,7 @@ class Sequence:
             rule = None
         self.has_contract = True
         self.model.rule = rule
-        if self.is_latest and self.random.random() < 0.5:
+        if self.has_terms and self.random.random() < 0.5:
             # No run reaches this height, so it must change nothing.
             allow_all = rules.RuleSet(NAME, (NAME,), (), (), rules.Otherwise(rules.Outcome.ALLOW, ""))
             await self.require(OWNER, "rules.upgrade", rules.Upgrade(allow_all, 100_000))
@@ -139,22 +184,26 @@ class Sequence:
             versions=(agreements.DataVersions(DATA, versions),) if versions else (),
             others=_outsiders(agreement) if agreement.serves_outsiders else (),
         )
-        if not self.is_latest:
+        if not self.has_terms:
             scope = None
             agreement.versions = ALL_VERSIONS
         operations = tuple(sorted(_operations(agreement.operations)))
         parties = (agreement.member, OWNER)
         end_ms = self.time_ms(agreement.end)
         terms = agreements.Terms("Pact", parties, (DATA,), (agreement.purpose,), operations, end_ms, "", scope)
-        self.ids[agreement] = await self.require(OWNER, "agreements.draft", terms)
+        agreement.is_signed_by_owner = self.random.random() < 0.6
+        drafter = OWNER if agreement.is_signed_by_owner else agreement.member
+        self.ids[agreement] = await self.require(drafter, "agreements.draft", terms)
         self.model.agreements.append(agreement)
-        if self.random.random() < 0.8:
+        if self.random.random() < 0.7:
             await self.sign()
 
     async def sign(self):
         if agreement := self.pick(self.model.agreements, "waiting"):
-            await self.require(agreement.member, "agreements.sign", agreements.Sign(self.ids[agreement]))
+            signer = agreement.member if agreement.is_signed_by_owner else OWNER
+            await self.require(signer, "agreements.sign", agreements.Sign(self.ids[agreement]))
             agreement.state = "granted"
+            agreement.is_signed_by_owner = True
 
     async def withdraw(self):
         if agreement := self.pick(self.model.agreements, "granted"):
@@ -163,15 +212,13 @@ class Sequence:
             agreement.state = "ended"
 
     async def request(self):
-        request = self.draw_terms(self.random.choice([1, 1, 2]) if self.is_latest else 1)
+        request = self.draw_terms(self.random.choice([1, 1, 2]) if self.has_terms else 1)
         if request.member in self.barred:
             return
         id_ = await self.call(
             request.member, "ask", DATA, purpose=request.purpose, operation=sorted(request.operations)
         )
-        self.expect("partly covered request", id_ is None, self.model.escapes(request))
-        if id_ is None:
-            return
+        self.expect("request is sent", id_ is not None, True)
         is_repeated = id_ in self.ids.values()
         self.check_repetition(request, is_repeated)
         if not is_repeated:
@@ -180,6 +227,13 @@ class Sequence:
             self.model.request(request)
             record = access.store.request(view(self.state, access.NAME), id_)
             self.expect("request", record.state.name.lower(), request.state)
+            self.note_agreements(request)
+
+    def note_agreements(self, request):
+        """Count in which states the agreements were that an unbound request has met."""
+        for agreement in self.model.agreements:
+            if request.agreement is None and agreement.member == request.member:
+                self.reached["unbound request", self.model.state_of(agreement)] += 1
 
     def check_repetition(self, request, is_repeated):
         """Asking again after a grant may be a request for more, so either answer is right then."""
@@ -193,10 +247,10 @@ class Sequence:
     async def decide(self):
         if (request := self.pick(self.model.grants, "waiting")) is None:
             return
-        is_outside = self.is_latest and self.random.random() < 0.25
+        is_outside = self.has_terms and self.random.random() < 0.25
         limits = self.draw_limits()
         limits["end"] = self.random.choice([limits["end"], inf])
-        limits["serves_outsiders"] |= not self.is_latest
+        limits["serves_outsiders"] |= not self.has_terms
         operations = [self.random.choice(sorted(request.operations))] if self.random.random() < 0.3 else []
         granted = await self.call(
             OWNER,
@@ -212,11 +266,13 @@ class Sequence:
         narrowed = replace(request, operations=frozenset(operations or request.operations))
         agreement = None
         if not is_outside:
-            agreement = request.agreement or self.model.covering(request) or self.model.covering(narrowed)
+            agreement = request.agreement or self.model.covering(request)
+            if agreement is None or not self.model.in_force(agreement):
+                agreement = self.model.covering(narrowed)
         if agreement is None:
-            is_valid = is_outside or not self.model.escapes(narrowed)
+            is_valid = is_outside or not self.model.needs_agreement(request.member)
         else:
-            is_valid = self.model.in_force(agreement) and named <= agreement.versions
+            is_valid = named <= agreement.versions
         self.expect("grant by a person", granted is not None, is_valid)
         if granted:
             self.model.grant(request, agreement=agreement, operations=narrowed.operations, **limits)
@@ -242,12 +298,15 @@ class Sequence:
         self.log.append(f"day {self.model.day}")
         self.cluster.clock.ahead_ms += DAY_MS
         # The clients take the time from the ledger.
-        await self.require(PEERS[0], "sharing.register", sharing.Register(f"day-{self.model.day}", bytes(32)))
+        await self.make_block()
 
-    async def fetch(self):
+    async def make_block(self):
+        await self.require(PEERS[0], "sharing.register", sharing.Register(f"step-{len(self.log)}", bytes(32)))
+
+    async def fetch(self, version=None):
         weights = [1 + 5 * one.was_granted + 10 * self.model.in_force(one) for one in self.model.grants]
         (grant,) = self.random.choices(self.model.grants, weights)
-        version = self.random.randint(1, len(self.model.labels))
+        version = version or self.random.randint(1, len(self.model.labels))
         situation = self.situation(grant, version)
         fetch = await self.submit(grant.member, "access.fetch", access.Fetch(self.ids[grant], version))
         expected = self.model.fetch(grant, version)
@@ -259,11 +318,17 @@ class Sequence:
             reason = await refusal(self.cluster[OWNER], grant.member, request)
             self.log.append(f"  {type(request).__name__}: {reason or 'sent'}")
             self.expect(situation, reason is None, expected)
+            if self.reached["restore", True]:
+                self.reached["fetch after a restore", expected] += 1
             await asyncio.sleep(SETTLE_S)
 
     def situation(self, grant, version):
         if not self.model.in_force(grant):
             return "fetch after the end" if grant.was_granted else "fetch without a grant"
+        if version in self.model.budgeted:
+            return "fetch of a budgeted copy"
+        if grant.ruled is not None and self.model.is_outside(grant):
+            return "fetch by a rule outside the agreements"
         if grant.ruled is None:
             return "fetch by a person's grant"
         return "fetch of a ruled version" if version in grant.ruled else "fetch of another version"
@@ -282,7 +347,7 @@ class Sequence:
                 self.expect("outsiders", not terms.outsiders(PEERS), self.model.serves_outsiders(grant), grant)
 
     def expect(self, what, actual, expected, subject=""):
-        if actual != expected:
+        if expected is not None and actual != expected:
             raise Discrepancy(f"{what}: the members say {actual}, but the reference says {expected}. {subject}")
         self.reached[what, expected] += 1
 
