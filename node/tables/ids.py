@@ -304,9 +304,15 @@ def _shown(
     for code, label, one, other in zip(codes, named, shown, hidden, strict=True):
         if other in in_hidden and one not in in_shown:
             raise TableError(
-                f"the ids could be codes or value labels, which name different rows in column {column} of "
-                f"{source.name}: code {code} has the label {label!r}. Run lepton data exclude with these ids and "
-                "--read-as labels or --read-as codes"
+                Message.of(
+                    "the ids could be codes or value labels, which name different rows in column {column} of "
+                    "{table}: code {code} has the label {label}. Run {lepton data exclude} with these ids and "
+                    "--read-as labels or --read-as codes",
+                    column=column,
+                    table=source.name,
+                    code=code,
+                    label=repr(label),
+                )
             )
     return shown
 

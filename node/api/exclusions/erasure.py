@@ -29,6 +29,7 @@ from node.app.consent.datasets.replaced import paused_versions
 from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.folder.settings import Folder
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.edge.vault import Vault, Version
 
 _OUTSIDE: Final = (
@@ -106,7 +107,9 @@ def erasure_advice(session: Session, vault: Vault, places: Whereabouts) -> Itera
         own = locate(session, [data])
         if causes & {data, *own.descendants} and set(own.sources).isdisjoint(places.named):
             name = shlex.quote(data.partition("/")[2])
-            yield f"to delete the versions that still have these persons, run: lepton data erase {name}"
+            yield Message.of(
+                "to delete the versions that still have these persons, run: {lepton data erase} {name}", name=name
+            )
 
 
 def _examine_paused(vault: Vault, folder: Folder, retired: Collection[Version]) -> list[Finding]:
@@ -160,7 +163,9 @@ def _elsewhere(session: Session, vault: Vault, excluded: Collection[str]) -> Ite
 
 
 def _exclude_command(column: str, name: str) -> str:
-    return f"lepton data exclude {shlex.quote(name)} --column {shlex.quote(column)} --ids FILE"
+    return Message.of(
+        "{lepton data exclude} {name} --column {column} --ids FILE", name=shlex.quote(name), column=shlex.quote(column)
+    )
 
 
 def _known(session: Session, vault: Vault, name: str, excluded: Collection[str]) -> str:

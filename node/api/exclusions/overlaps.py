@@ -107,7 +107,7 @@ def excluded_elsewhere(vault: Vault, name: str, content: Content) -> list[str]:
                     Message.warning(
                         "ids-excluded-elsewhere",
                         "column {column} has {count} that {other} excludes: {ids}. If they are the same persons, "
-                        "remove their rows first, or afterwards run: lepton data exclude {name}",
+                        "remove their rows first, or afterwards run: {lepton data exclude} {name}",
                         column=ids.column,
                         count=counted(len(found), "id"),
                         other=other,

@@ -27,7 +27,7 @@ from node.edge.vault.exclusions import Exclusions, IdList
 from node.edge.vault.sources import WORKBOOK
 from node.tables.ids import Matches
 
-_OLDER_VAULT: Final = "the vault is from before that opt-out. Repeat lepton data exclude"
+_OLDER_VAULT: Final = Message.of("the vault is from before that opt-out. Repeat {lepton data exclude}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ class Finding:
         fields = {"name": shlex.quote(self.version.name), "number": self.version.number}
         if self.has_only_excluded:
             return Message.of(
-                "Version {number} of {name} has only excluded persons. To delete it, run: lepton data erase", **fields
+                "Version {number} of {name} has only excluded persons. To delete it, run: {lepton data erase}", **fields
             )
         if self.obstacle:
             return Message.warning(
@@ -71,8 +71,8 @@ class Finding:
         return Message.warning(
             "version-paused",
             "version {number} of {name} is paused, because {reason}. If it has none of the persons, or once you have "
-            "excluded them by one of its own columns, run: lepton data resume {name} --version {number}. To delete "
-            "it with the other persons' rows, run: {lepton data remove} {name} --version {number}",
+            "excluded them by one of its own columns, run: {lepton data resume} {name} --version {number}. To "
+            "delete it with the other persons' rows, run: {lepton data remove} {name} --version {number}",
             reason=self.doubt,
             **fields,
         )

@@ -29,7 +29,9 @@ async def resume(session: Session, name: str, number: int | None) -> None:
         # This ends the pause only for commands. The daemon waits for a new block in any case.
         missing[restore_id(folder)] = "any change since the backup"
     if missing and number is not None:
-        raise InvalidArgument(f"all of {name} is paused after a restore. First run: lepton data resume {name}")
+        raise InvalidArgument(
+            Message.of("all of {name} is paused after a restore. First run: {lepton data resume} {name}", name=name)
+        )
     if missing:
         await _resume_data_set(session, vault, name, missing)
     elif await run_in_thread(partial(paused_versions, folder, vault.records, name)):

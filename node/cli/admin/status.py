@@ -11,6 +11,7 @@ from node.app.admin.daemon_status import DaemonInfo, PeerInfo, daemon_info
 from node.app.jobs.progress import pooled_losses
 from node.app.text.member_lists import LISTED_MAX
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.cli.basics import Json, console, print_json, print_table, print_text, progress_lines, sanitize
 from node.cli.daemon import call_daemon, remote_status
 from node.cli.findings import finding_rows
@@ -97,7 +98,8 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         rows.append(("data use paused", paused))
     rows += [("data set paused", why) for why in status.get("paused_data", {}).values()]
     for name in status.get("unregistered_data", ()):
-        rows.append(("not registered", f"the new version of {name}; repeat your command: lepton data exclude {name}"))
+        advice = Message.of("the new version of {name}; repeat your command: {lepton data exclude} {name}", name=name)
+        rows.append(("not registered", advice))
     rows += [("keep until", sanitize(each["what"])) for each in status.get("purge_notices", ())]
     rows += [("cannot notify", error) for error in status.get("notification_errors", ())]
     if status["job"] is not None:

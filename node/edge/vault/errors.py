@@ -31,10 +31,15 @@ class VersionRetired(VaultError):
 
     def __init__(self, name: str, version: int, successor: str) -> None:
         super().__init__(
-            f"version {version} of {name} is no longer used, because persons were excluded from it: use the version "
-            "that replaces it. If lepton status lists it as paused, follow that advice. If its replacement has not "
-            f"been registered yet, repeat your last lepton data exclude command on {successor}, or on the data set "
-            "that it was derived from"
+            Message.of(
+                "version {version} of {name} is no longer used, because persons were excluded from it: use the version "
+                "that replaces it. If {lepton status} lists it as paused, follow that advice. If its replacement has "
+                "not been registered yet, repeat your last {lepton data exclude} command on {successor}, or on the "
+                "data set that it was derived from",
+                version=version,
+                name=name,
+                successor=successor,
+            )
         )
 
 

@@ -15,6 +15,7 @@ from pydantic import ConfigDict, TypeAdapter, ValidationError
 
 from node.base.errors import ExplainedError
 from node.base.locks import take_lock
+from node.base.messages import Message
 from node.base.ports import Sealer
 from node.base.types import Digest
 from node.edge.vault.errors import Busy, VersionDamaged
@@ -161,8 +162,14 @@ class ExclusionStore:
         except (ValidationError, ExplainedError):
             problem = "damaged"
         raise VersionDamaged(
-            f"the list of persons excluded from {name} is {problem}: restore {path} from a backup. Without one, stop "
-            f"the daemon, delete {self._folder}, and repeat every lepton data exclude"
+            Message.of(
+                "the list of persons excluded from {name} is {problem}: restore {path} from a backup. Without one, "
+                "stop the daemon, delete {folder}, and repeat every {lepton data exclude}",
+                name=name,
+                problem=problem,
+                path=path,
+                folder=self._folder,
+            )
         )
 
     def keep(self, name: str, exclusions: Exclusions) -> None:

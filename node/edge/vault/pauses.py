@@ -7,6 +7,7 @@ only added, so the daemon and commands need no lock. They need no key either. Fu
 from collections.abc import Iterable
 from pathlib import Path
 
+from node.base.messages import Message
 from node.base.types import Digest
 from node.edge.vault.records import WriteFile
 
@@ -41,9 +42,11 @@ class Pauses:
         """Why a data set is paused and what to do, for its operator; None if it is not paused."""
         if not (missing := self.missing(name)):
             return None
-        return (
-            f"{name} is paused, because the vault lacks {', and '.join(sorted(missing.values()))}. Repeat every "
-            f"lepton data exclude since your backup. If none is missing, run: lepton data resume {name}"
+        return Message.of(
+            "{name} is paused, because the vault lacks {missing}. Repeat every {lepton data exclude} since your "
+            "backup. If none is missing, run: {lepton data resume} {name}",
+            name=name,
+            missing=", and ".join(sorted(missing.values())),
         )
 
     def sizes(self, name: str) -> set[int]:

@@ -66,10 +66,10 @@ _OPERATIONS: Final = {
 }
 """An action on another member's rows needs a grant for one of these."""
 
-_RESTORED: Final = (
+_RESTORED: Final = Message.of(
     "this member was restored from a backup or lost its vote log, so it may not know of opt-outs and ended grants. "
     "Start the daemon, and wait until it has seen a new block. If the network is gone for good, you can still read a "
-    "data set that has only your own rows, after: lepton data resume NAME"
+    "data set that has only your own rows, after: {lepton data resume} NAME"
 )
 
 _Contents = dict[bytes, list[Version | Trace]]

@@ -189,7 +189,7 @@ def _paused_versions(context: Context) -> Iterator[InboxItem]:
                 facts={"data": name},
                 title="An opt-out has paused versions of a data set",
                 page="/data",
-                command=f"lepton data resume {name}",
+                command=Message.of("{lepton data resume} {name}", name=name),
                 operation="data.exclude",
             )
 

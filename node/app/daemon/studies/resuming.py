@@ -173,8 +173,8 @@ class Resumptions:
             raise OperatorRefusal(
                 Message.of(
                     "no version of {name} has the approved rows without the excluded persons. If the approved "
-                    "version is still in the vault, run lepton data exclude {name} with their ids, or lepton data "
-                    "resume {name} if it is paused. To use other rows, run: {lepton study amend} {id}",
+                    "version is still in the vault, run {lepton data exclude} {name} with their ids, or "
+                    "{lepton data resume} {name} if it is paused. To use other rows, run: {lepton study amend} {id}",
                     name=name,
                     id=id_,
                 )
