@@ -105,11 +105,6 @@ def predict(
 
     Example: lepton model predict 3f9a --data applicants --keep loan --out scores.csv
     """
-    if keep and (out is None or _is_array_file(out)):
-        raise CommandError("--keep chooses the columns of a table; use --out FILE.csv")
-    if threshold is not None:
-        _require_table_output(out, json)
-    source = model_source(model, version)
     if (data is None) == (not data_set):
         raise typer.BadParameter("give either --data or --dataset")
     if data is None:
@@ -121,6 +116,11 @@ def predict(
         )
         console.print(f"Wrote the predictions for {sanitize(data_set)} to {out}", soft_wrap=True)
         return
+    if keep and (out is None or _is_array_file(out)):
+        raise CommandError("--keep chooses the columns of a table; use --out FILE.csv")
+    if threshold is not None:
+        _require_table_output(out, json)
+    source = model_source(model, version)
     predictions = call_member(
         context.obj,
         lambda member: member.models.predict(
