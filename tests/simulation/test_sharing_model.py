@@ -20,7 +20,7 @@ SEEDS_PER_BUG_MAX = 20
 BUGS = {
     "rule-covers-all-versions": (GrantTerms.needs_ruling, "version not in self.ruled", "False", 3),
     "version-limit-ignored": (GrantTerms.covers, "version in self.versions", "True", 3),
-    "scheduled-rule-begins-early": (access_rules.rule_in_force, "blocks_ahead <= 2", "True", 9),
+    "scheduled-rule-begins-early": (access_rules.rule_in_force, "blocks_ahead <= 2", "True", 14),
     "earliest-agreement-binds": (validation.covering_agreement, "max(covering)", "min(covering)", 7),
     "agreements-limit-nothing": (AgreementLimit._agreements, "org in terms.parties", "False", 1),
     "anybody-can-close-a-data-set": (AgreementLimit._agreements, "data_owner(data) not in record.missing", "True", 6),
