@@ -109,7 +109,10 @@ class LinkageReport(Capability):
             why = "this member has no permit for it" if stop is None else RESTORED
             remedy = Message.of("{why}; to allow it, run: {lepton linkage approve} {id}", why=why, id=id_.hex()[:8])
             return _Situation("blocked", remedy)
-        return self._permitted_situation(id_, record, permit)
+        situation = self._permitted_situation(id_, record, permit)
+        # A run finishes in another thread, and its permit then looks expired to the gate.
+        latest = self.journal.read().last(permit.name) or permit
+        return _Situation("done") if latest.expires_ms == FINISHED else situation
 
     def _permitted_situation(self, id_: Digest, record: Linkage, permit: Permit) -> _Situation:
         peer = record.terms.peer_of(self.org)
