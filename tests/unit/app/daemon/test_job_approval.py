@@ -76,7 +76,7 @@ class Desk:
         asked, _ = self.bench.call("bob", "request", Ask("ada/rows", "p", Operation.DOWNLOAD, None, ""))
         self.bench.call("ada", "grant", Grant(asked))
         self.kept = SimpleNamespace(
-            root=ROOT, number=1, copy_of=None, transaction=None, received=SimpleNamespace(basis=asked)
+            root=ROOT, number=1, order=(1, 1), copy_of=None, transaction=None, received=SimpleNamespace(basis=asked)
         )
         self.open: set[Digest] = set()
         """Jobs whose rows lie open."""
