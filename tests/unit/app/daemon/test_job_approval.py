@@ -44,7 +44,7 @@ ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 @pytest.fixture(autouse=True)
 def stored_version(monkeypatch):
     """`Desk` stands in for the vault, so its version has no record on disk."""
-    stored = {ROOT: SimpleNamespace(received=None)}
+    stored = {ROOT: SimpleNamespace(received=None, fingerprint=b"")}
     monkeypatch.setattr(Statuses, "_stored", lambda self, data, root: stored.get(root))
 
 
