@@ -8,16 +8,23 @@ import csv
 import os
 import re
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
 import torch
+from pyarrow import parquet
 from sklearn.metrics import roc_auc_score
 
+from node.app.folder.login import login_of
+from node.app.folder.settings import Folder
+from node.app.folder.users import Users
 from node.app.practice.practice import stop_network
+from node.base.extras import COMPLETE_MODULES
 from tests.tools.manual import ROOT
 from tests.tools.manual.reader import Reader
 from tests.tools.manual.transcript import Transcript
+from tests.tools.small_client import Laptop
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -84,30 +91,62 @@ def test_study(follow, tmp_path):
     assert (tmp_path / "odds.svg").read_text() == shown.read_text(), "to update it, set LEPTON_RECORD=1"
 
 
+class Bank(Reader):
+    """Keeps each month's table, and scores the last month as an admin with the small client."""
+
+    def __init__(self, site):
+        super().__init__(site)
+        self.joined = []
+
+    def _run(self, command):
+        if not command.startswith("sh score.sh"):
+            return super()._run(command)
+        *_, month, job = command.split()
+        output = self._score_remotely(month, job) if month == "march" else super()._run(command)
+        super()._run(f"lepton --dir demo/bank data extract all --to {month}")
+        (file,) = (self._site.root / month).iterdir()
+        self.joined += parquet.read_table(file).to_pylist()
+        return output
+
+    def _score_remotely(self, month, job):
+        root = self._site.root
+        folder, laptop = Folder(root / "demo" / "bank"), Laptop(sys.executable, tuple(COMPLETE_MODULES))
+        users = Users(folder)
+        users.add("ada", ["admin"])
+        login = {"LEPTON_REMOTE": login_of(folder).address, "LEPTON_TOKEN": users.issue("ada", "token", 600)}
+        script = (root / "score.sh").read_text().replace("$1", str(root / month)).replace("$2", job)
+        commands = re.findall(r"^lepton --dir demo/bank (.*)", script, re.MULTILINE)
+        assert len(commands) == 3
+        return "".join(asyncio.run(laptop.lepton(*command.split(), **login)) for command in commands)
+
+
 @pytest.mark.timeout(900)
-def test_bank_scores_two_months_with_two_insurers(tmp_path, tools):
-    reader, demo = Reader(tools.Site(tmp_path, ())), tmp_path / "demo"
+def test_bank_scores_three_months_with_two_insurers(tmp_path, tools):
+    reader, demo = Bank(tools.Site(tmp_path, ())), tmp_path / "demo"
     try:
         reader.type_page(TUTORIALS / "linkage.md")
     finally:
         asyncio.run(stop_network(demo))
 
+    setup = (TUTORIALS / "linkage.md").read_text().partition("## 6.")[0]
+    assert setup.count("lepton --dir demo/") + setup.count("for org in car home") <= 19
     loans = rows_in(tmp_path / "loans.csv")
-    scored = rows_in(tmp_path / "january-scores.csv") + rows_in(tmp_path / "february-scores.csv")
+    scored = [row for month in ("january", "february", "march") for row in rows_in(tmp_path / f"{month}-scores.csv")]
     assert [int(row["loan"]) for row in scored] == list(range(5000, len(loans)))
-    for at, row in enumerate(scored, 5000):
+    for at, (row, joined) in enumerate(zip(scored, reader.joined, strict=True), 5000):
         assert 0 < float(row["default_probability"]) < 1
+        assert not row.keys() & {"national_id", "int_rate", "inq_last_12m"}
         for column, is_insured in (("int_rate", at % 10 != 0), ("inq_last_12m", at % 3 == 0)):
-            expected = float(loans[at][column]) if is_insured else ""
-            assert (row[column] and float(row[column])) == expected
+            expected = float(loans[at][column]) if is_insured else None
+            assert (joined[column] and float(joined[column])) == expected
     defaults = [int(loan["default"]) for loan in loans[5000:]]
-    own = roc_auc_score(defaults, [float(row["revol_util"]) for row in scored])
+    own = roc_auc_score(defaults, [float(loan["revol_util"]) for loan in loans[5000:]])
     assert roc_auc_score(defaults, [float(row["default_probability"]) for row in scored]) > max(own, 0.62)
     _, statement = reader.outputs[-1]
     assert "The statement is valid" in statement
     for org in ("car", "home"):
         assert f"bank declared {org}/clients-matched, version 1" in statement
-        assert f"{org}/clients-matched, version 3: covered" in statement
+        assert f"{org}/clients-matched, version 4: covered" in statement
     tools.assert_clean({log.parent.name: log.read_text() for log in demo.glob("*/daemon.log")})
 
 
