@@ -388,6 +388,8 @@ def test_the_released_backup_restores(network: Path, tmp_path: Path) -> None:
 
     shutil.copy(passphrase, folder)
     assert "The chain is valid" in lepton("--dir", folder, "chain", "verify")
+    # The rows are paused, because the daemon has not seen a block since the restore.
+    lepton("--dir", folder, "data", "resume", "patients", "--yes")
     lepton("--dir", folder, "data", "extract", "patients", "--to", tmp_path / "own")
     assert (tmp_path / "own" / "train.csv").read_bytes() == (network / "cleveland" / "data" / "train.csv").read_bytes()
     asyncio.run(assert_permits_are_kept(network, folder))
