@@ -1,12 +1,13 @@
 """Table conversion with declarative rules."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from node.api.data_results import Joined
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, run_in_thread
+from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.api.tables import Checked, find_schema, open_table
 from node.app.text.units import counted
 from node.ledger.contracts.schemas import SchemaColumn
@@ -39,6 +40,8 @@ class Converted:
     """The number of rows written; 0 for a preview."""
     checked: Checked | None
     """The result of validating the new table, if a schema was given."""
+    stored: Joined | None = None
+    """The new version, if the table was stored as a data set."""
 
 
 class NotConverted(InvalidArgument):
@@ -62,22 +65,36 @@ async def convert(
     """Write the converted table to `out`, or only preview it if `out` is None."""
     name, columns = ("", ()) if schema is None else await find_schema(session, schema)
     source = await open_table(session, table, version, out=out)
-    return await run_in_thread(
-        lambda: _convert_table(session, source, out, conversions, name, columns, read_as, progress)
-    )
+    if out is None:
+        return await run_in_thread(lambda: convert_rows(session, source, conversions, read_as, None, name, columns))
+
+    def write_file() -> Converted:
+        # Imported lazily: loads pyarrow.
+        from node.tables import open_writer
+
+        with open_writer(out) as writer:
+            converted = convert_rows(session, source, conversions, read_as, writer.write, name, columns, progress)
+        for note in writer.notes:
+            session.say(note)
+        if converted.checked is None:
+            return converted
+        return replace(converted, checked=replace(converted.checked, table=str(out)))
+
+    return await run_in_thread(write_file)
 
 
-def _convert_table(
+def convert_rows(
     session: Session,
     source: "TableSource",
-    out: Path | None,
     conversions: str,
-    schema: str,
-    columns: tuple[SchemaColumn, ...],
     read_as: Sequence[str],
-    progress: Progress,
+    write: Callable[[Any], None] | None,
+    schema: str = "",
+    columns: tuple[SchemaColumn, ...] = (),
+    progress: Progress = no_progress,
 ) -> Converted:
-    from node.tables import Converter, open_rows, open_writer, parse_read_as, read_conversions
+    """Pass each converted batch to `write`, or only preview without that. Blocks, and raises `NotConverted`."""
+    from node.tables import Converter, open_rows, parse_read_as, read_conversions
 
     rules = read_conversions(conversions)
     options: dict[str, Any] = {
@@ -93,18 +110,15 @@ def _convert_table(
     for batch in rows.reread(converter.matched) if converter.matched else ():
         converter.observe(batch)
     before, after = _preview(open_rows(source, **options), converter)
-    if out is None:
+    if write is None:
         return Converted(before, after, 0, None)
     run = _Conversion(converter, columns, lambda done: progress(done, source.size_bytes))
-    with open_writer(out) as writer:
-        for batch in rows.batches:
-            writer.write(run.convert(batch))
-        if run.failed_count:
-            raise NotConverted(source.name, run.failed_count, run.failures)
+    for batch in rows.batches:
+        write(run.convert(batch))
+    if run.failed_count:
+        raise NotConverted(source.name, run.failed_count, run.failures)
     progress(source.size_bytes, source.size_bytes)
-    for note in writer.notes:
-        session.say(note)
-    checked = Checked(str(out), schema, columns, run.validator.result()) if schema else None
+    checked = Checked(source.name, schema, columns, run.validator.result()) if schema else None
     return Converted(before, after, run.rows, checked)
 
 

@@ -140,6 +140,7 @@ class Data:
         table: Path | str,
         out: Path | None = None,
         *,
+        name: str | None = None,
         conversions: str = "",
         schema: str | None = None,
         version: int | None = None,
@@ -151,12 +152,21 @@ class Data:
         Args:
             table: A file, or the name of a data set in the vault.
             out: The output file, or None for a preview.
+            name: Instead of `out`, store the result as a data set that is derived from `table`'s latest version.
             conversions: The conversion rules as TOML text; see docs/reference/conversions-file.md.
             schema: A schema that sets the output's column types, and against which the output is validated.
 
         Raises:
             NotConverted: Some values could not be converted. Nothing is written.
         """
+        if name is not None:
+            # Imported lazily: loads pyarrow.
+            from node.api.datasets.conversion import ConversionOptions, convert_data_set
+
+            if (out, schema, version) != (None, None, None):
+                raise InvalidArgument("--name cannot be combined with --out, --schema or --version")
+            options = ConversionOptions(conversions, tuple(read_as))
+            return await convert_data_set(self._session, str(table), options, name)
         return await convert(self._session, str(table), out, conversions, schema, version, read_as, progress)
 
     async def add(
@@ -321,7 +331,7 @@ class Data:
         return await join_data_sets(self._session, (left, right), options, new)
 
     async def rebuild(self, names: Sequence[str] = (), *, relink: bool = False) -> dict[str, Joined]:
-        """Repeat joins with their sources' latest versions, after confirmation. Existing grants cover the new versions.
+        """Repeat joins and conversions on their sources' latest versions, after confirmation. Grants cover those too.
 
         Args:
             names: The joins to repeat, after any of their sources that are out of date. Default: all that are.

@@ -98,13 +98,22 @@ async def open_table(
 
     The audit trail records that a version's rows are shown, or exported to `out`.
     """
-    from node.api.datasets.versions import check_before_reading, trail_fields
-    from node.tables import TableSource, file_source
+    from node.tables import file_source
 
     if is_local_table(session, table):
         if version is not None:
             raise InvalidArgument(f"{table} is a file; --version applies only to data sets in the vault")
         return file_source(Path(table))
+    return await open_stored(session, table, version, shows_rows=shows_rows, out=out)
+
+
+async def open_stored(
+    session: Session, table: str, version: int | None, *, shows_rows: bool = True, out: Path | None = None
+) -> "TableSource":
+    """Like `open_table`, for a data set, even if a file has its name."""
+    from node.api.datasets.versions import check_before_reading, trail_fields
+    from node.tables import TableSource
+
     vault = await session.vault()
     stored = _stored_table(vault, table, version)
     vault.require_usable(stored)

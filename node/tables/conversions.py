@@ -1,6 +1,6 @@
 """Parses a conversions file and applies it to batches of rows."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
@@ -80,6 +80,15 @@ class Conversions(StrictModel):
     """New columns, with the same value in every row."""
     column: Mapping[str, Conversion] = {}
     """The steps for each column, by name. Other columns are unchanged."""
+
+    def unchanged(self, names: Iterable[str]) -> dict[str, str]:
+        """The new name of each of these columns that keeps its values."""
+        kept = {}
+        for name in names:
+            step = self.column.get(name, Conversion())
+            if name not in self.drop and step == Conversion(rename=step.rename):
+                kept[name] = step.rename or name
+        return kept
 
 
 @dataclass(frozen=True, slots=True)

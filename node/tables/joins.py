@@ -73,17 +73,17 @@ class Join:
 def read_side(source: TableSource, name: str, key: str, read_as: ReadAs) -> Side:
     """Read a table. Raises `TableError`."""
     ids = row_ids(source, key, read_as)
-    rows = open_rows(source, columns=[key], texts={key: ()}, read_as=read_as)
-    cells = pa.Table.from_batches([batch.cells for batch in rows.batches])
-    table = with_lossless_types(cells, rows.types, has_zones=True)
-    # As a number, 007 would become another person's id.
-    table = table.set_column(table.column_names.index(key), key, cells[key])
-    if len(ids) != table.num_rows:
+    side = _read(source, name, key, ids, read_as)
+    if len(ids) != side.table.num_rows:
         raise TableError(f"cannot tell which lines of {name} are rows. Remove its totals and footnotes")
-    parsed = [field.name for field in cells.schema if field.type == pa.string() and field.name not in rows.value_labels]
-    originals = _originals(source, read_as, cells.select(parsed), table)
-    side = Side(name, table, key, ids, tuple(rows.value_labels), rows.notes, originals)
     return _with_ids_of_records(side, source, read_as)
+
+
+def read_columns(source: TableSource, read_as: ReadAs) -> tuple[dict[str, Any], tuple[str, ...]]:
+    """All columns as a join would store them, and the names of those with value labels. Raises `TableError`."""
+    side = _read(source, source.name, "", (), read_as)
+    rows = pa.array(range(side.table.num_rows), pa.int64())
+    return {name: side.take(name, rows) for name in side.table.column_names}, side.labelled
 
 
 def join(first: Side, second: Side, choice: Choice | None = None, *, is_left: bool = False) -> Join:
@@ -120,6 +120,19 @@ def join(first: Side, second: Side, choice: Choice | None = None, *, is_left: bo
     columns = {name: first.take(name, first_rows) for name in first.table.column_names}
     columns |= {new: second.take(name, second_rows) for name, new in names[1].items() if name != second.key}
     return Join(pa.table(columns), names, (first_unmatched, second_unmatched), tuple(notes))
+
+
+def _read(source: TableSource, name: str, key: str, ids: Sequence[str | None], read_as: ReadAs) -> Side:
+    keys = [key] if key else []
+    rows = open_rows(source, columns=keys, texts=dict.fromkeys(keys, ()), read_as=read_as)
+    cells = pa.Table.from_batches([batch.cells for batch in rows.batches])
+    table = with_lossless_types(cells, rows.types, has_zones=True)
+    if key:
+        # As a number, 007 would become another person's id.
+        table = table.set_column(table.column_names.index(key), key, cells[key])
+    parsed = [field.name for field in cells.schema if field.type == pa.string() and field.name not in rows.value_labels]
+    originals = _originals(source, read_as, cells.select(parsed), table)
+    return Side(name, table, key, ids, tuple(rows.value_labels), rows.notes, originals)
 
 
 def _pairs(

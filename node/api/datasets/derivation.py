@@ -9,13 +9,16 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from node.api.datasets.registration import NewVersion, publish_version, store_version
+from node.api.datasets.versions import read_derivations
 from node.api.errors import InvalidArgument
 from node.api.session import Session, no_progress, run_in_thread
 from node.app.consent.datasets.derived_schemas import DerivedSchema, SourceSchemas
 from node.app.consent.datasets.deriving import ancestors_of, locked, require_derivable
 from node.app.consent.datasets.lineage import lineage_of, record_sources, record_version
+from node.app.consent.datasets.purposes import source_purposes
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
+from node.app.text.purposes import SourcePurpose, source_warnings
 from node.base.messages import Message
 from node.base.spellings import match_names
 from node.base.types import Digest
@@ -23,6 +26,7 @@ from node.core.permits.lineage import Ancestor, Derivation, Step
 from node.edge.rpc import Outcome
 from node.edge.vault import Content, DuplicateVersion, SourceRefused, Vault, Version
 from node.edge.vault.exclusions import Exclusions, IdList
+from node.tables import TableSource, open_rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +74,7 @@ async def add_derived(
     vault: Vault,
     content: Content,
     new: NewVersion,
+    step: Step,
     ancestors: Sequence[Ancestor],
     parameters: bytes = b"",
     nullable: Sequence[str] = (),
@@ -95,7 +100,7 @@ async def add_derived(
         session.say(warning)
 
     folder = Folder(session.folder)
-    derivation = Derivation(vault.full_name(new.name), Step.JOIN, tuple(ancestors), parameters)
+    derivation = Derivation(vault.full_name(new.name), step, tuple(ancestors), parameters)
     recording = partial(record_sources, folder, vault, derivation)
     schema = DerivedSchema()
     if is_shareable:
@@ -122,6 +127,20 @@ async def add_derived(
     if schema.registration is not None:
         await session.submit("schemas", "register", schema.registration)
     return version, await publish_version(session, vault, version, new)
+
+
+def source_notes(session: Session, sources: Sequence[Version], new: NewVersion) -> list[str]:
+    """Warnings about the sources that have another purpose, or are out of date themselves. Blocks."""
+    derivations = read_derivations(session)
+    purposes = [SourcePurpose(source.data, source.purpose) for source in sources]
+    purposes += [each for source in sources for each in source_purposes(derivations.folder, derivations.org, source)]
+    outdated = [derivations.warning(source.data) for source in sources if derivations.is_outdated(source.data)]
+    return [*source_warnings(new.name, purposes, new.purpose), *outdated]
+
+
+def stored_rows(vault: Vault, version: Version) -> int:
+    """Fewer than were derived, if persons were excluded from an earlier version of the result. Blocks."""
+    return open_rows(TableSource(version.name, version.kind, version.plain_bytes, lambda: vault.open(version))).count
 
 
 def _schema_of(session: Session, derivation: Derivation, content: Content, nullable: Sequence[str]) -> DerivedSchema:

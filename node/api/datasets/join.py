@@ -7,24 +7,23 @@ from node.analytics.linkage.messages import KEY_COLUMN
 from node.api.arguments import require_none
 from node.api.data_results import Joined
 from node.api.datasets.column_names import check_header
-from node.api.datasets.derivation import add_derived, deriving
+from node.api.datasets.derivation import add_derived, deriving, source_notes, stored_rows
 from node.api.datasets.registration import NewVersion
-from node.api.datasets.versions import read_derivations, warn_of_outdated
+from node.api.datasets.versions import warn_of_outdated
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.authoring.files.checks.data import description_problems
 from node.app.authoring.files.checks.values import name_problems
 from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.consent.datasets.deriving import ancestors_of, as_parquet
-from node.app.consent.datasets.purposes import source_purposes
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
-from node.app.text.purposes import SourcePurpose, source_warnings
 from node.base.codec import encode
 from node.base.read_hints import header_hints
 from node.base.table_formats import TABLE_KINDS
+from node.core.permits.lineage import Step
 from node.edge.vault import Vault, Version
-from node.tables import TableSource, open_rows, parse_read_as
+from node.tables import TableSource, parse_read_as
 from node.tables.joins import Choice, Side, join, read_side
 
 
@@ -81,7 +80,7 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
                 session.say(f"no match for {rows:,} of the {len(side.ids):,} rows of {side.name}, which are {fate}")
         content = await run_in_thread(lambda: as_parquet(joined.table, name))
         new = replace(new, label=new.label or versions[0].label or name, purpose=new.purpose or versions[0].purpose)
-        for warning in await run_in_thread(lambda: _warnings(session, versions, new)):
+        for warning in await run_in_thread(lambda: source_notes(session, versions, new)):
             session.say(warning)
         require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
         ancestors = [
@@ -91,9 +90,10 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
         ]
         earlier = vault.records.numbers(name)
         nullable = joined.table.column_names[sides[0].table.num_columns :] if is_left else []
-        version, outcome = await add_derived(session, vault, content, new, ancestors, options.encoded(), nullable)
-    # Persons who were excluded from an earlier version of the result are left out of this one too.
-    stored = await run_in_thread(lambda: open_rows(_source(vault, version, name)).count)
+        version, outcome = await add_derived(
+            session, vault, content, new, Step.JOIN, ancestors, options.encoded(), nullable
+        )
+    stored = await run_in_thread(lambda: stored_rows(vault, version))
     is_changed = version.number not in earlier or outcome is not None
     if not is_changed and (version.label, version.purpose) != (new.label, new.purpose):
         session.say(f"{name} keeps its description and its purpose, because its rows have not changed")
@@ -108,15 +108,6 @@ def _require_same_linkage(first: Side, second: Side) -> None:
             "different linkages. Wait until both members have stored the result, and fetch the new version. If your "
             "grant does not cover that version, request access again"
         )
-
-
-def _warnings(session: Session, sources: Sequence[Version], new: NewVersion) -> list[str]:
-    """About the sources that have another purpose, or are out of date themselves."""
-    derivations = read_derivations(session)
-    purposes = [SourcePurpose(source.data, source.purpose) for source in sources]
-    purposes += [each for source in sources for each in source_purposes(derivations.folder, derivations.org, source)]
-    outdated = [derivations.warning(source.data) for source in sources if derivations.is_outdated(source.data)]
-    return [*source_warnings(new.name, purposes, new.purpose), *outdated]
 
 
 async def _read(session: Session, vault: Vault, version: Version, key: str, read_as: Sequence[str]) -> Side:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from node.api.data_results import Joined
 from node.api.datasets import relinking
+from node.api.datasets.conversion import ConversionOptions, make_conversion
 from node.api.datasets.join import JoinOptions, make_join
 from node.api.datasets.registration import NewVersion
 from node.api.datasets.versions import permitted_holders, read_derivations, warn_of_outdated
@@ -95,7 +96,7 @@ class _Rebuild:
                 self._fetched.add(source.data)
                 await relinking.await_partner(session, step, source.data)
                 await relinking.fetch_latest(session, source.data)
-        self.rebuilt[_short(session, step.data)] = await _repeat_join(session, step)
+        self.rebuilt[_short(session, step.data)] = await _repeat(session, step)
 
     async def _finish_linkage(self, data: str) -> None:
         await relinking.finish_linkage(self._session, self._linkages[data])
@@ -137,8 +138,8 @@ def _plan(
         if derivations.step(data) is None:
             raise InvalidArgument(
                 Message.of(
-                    "{data} is not a join or a linkage's result in your vault. To rebuild all that are out of date, "
-                    "run: {lepton data rebuild}",
+                    "{data} is not a join, a conversion or a linkage's result in your vault. To rebuild all that are "
+                    "out of date, run: {lepton data rebuild}",
                     data=data,
                 )
             )
@@ -158,14 +159,21 @@ def _plan(
     return steps[::-1]
 
 
-async def _repeat_join(session: Session, step: Derivation) -> Joined:
+async def _repeat(session: Session, step: Derivation) -> Joined:
+    """Repeat a join or a conversion."""
     name = _short(session, step.data)
-    left, right = (_short(session, source.data) for source in step.sources)
-    session.say(f"rebuilding {name} from {left} and {right}")
-    latest = (await session.vault()).records.version(name)
+    sources = [_short(session, source.data) for source in step.sources]
+    session.say(f"rebuilding {name} from {' and '.join(sources)}")
+    vault = await session.vault()
+    latest = vault.records.version(name)
     holders = permitted_holders(session, latest).intersection(await session.require_members(()))
     new = NewVersion(name, latest.label, latest.purpose, latest.place, None, sorted(holders))
-    return await make_join(session, (left, right), decode(JoinOptions, step.parameters), new)
+    if step.step is Step.JOIN:
+        return await make_join(session, (sources[0], sources[1]), decode(JoinOptions, step.parameters), new)
+    options = ConversionOptions.opened(vault.sealer, step.parameters)
+    converted = await make_conversion(session, sources[0], options, new)
+    assert converted.stored is not None, "it was given a name"
+    return converted.stored
 
 
 def _instruction(session: Session, step: Derivation) -> str:

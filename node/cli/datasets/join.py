@@ -67,7 +67,7 @@ def join(
     if json:
         print_json(_as_json(result))
     else:
-        print_text(_summary(name, result))
+        print_text(derived_summary(name, result))
 
 
 def rebuild(
@@ -105,7 +105,7 @@ def rebuild(
         print_json({name: _as_json(result) for name, result in results.items()})
         return
     for name, result in results.items():
-        print_text(_summary(name, result))
+        print_text(derived_summary(name, result))
     if not results:
         print_text("No join needs a rebuild.")
 
@@ -120,7 +120,8 @@ def _as_json(result: Joined) -> dict[str, Any]:
     }
 
 
-def _summary(name: str, result: Joined) -> str:
+def derived_summary(name: str, result: Joined) -> str:
+    """What a join, a conversion or a rebuild has added."""
     version = f"version {result.version} of {name} ({counted(result.rows, 'row')})"
     if not result.is_changed:
         return f"Nothing has changed since {version}, so no version was added."

@@ -12,8 +12,19 @@ from node.api.tables import Checked
 from node.app.text.units import counted
 from node.base.config_files import read_config_text
 from node.base.file_limits import OversizedError
-from node.cli.basics import INTEGER_MAX, CommandError, Json, console, print_json, print_note, print_table
+from node.cli.basics import (
+    INTEGER_MAX,
+    CommandError,
+    Json,
+    Yes,
+    console,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+)
 from node.cli.common import call_member
+from node.cli.datasets.join import derived_summary
 from node.cli.jobs.draft_options import ReadAs
 from node.cli.progress import byte_bar
 
@@ -79,6 +90,10 @@ def convert(
         Path | None,
         typer.Option("--out", "-o", help="The CSV, Excel, Parquet or JSON Lines file to write. Default: preview only."),
     ] = None,
+    name: Annotated[
+        str | None,
+        typer.Option(help="Instead of --out, store a data set's conversion as a derived data set with this name."),
+    ] = None,
     schema: Annotated[
         str | None, typer.Option(help="Cast the columns to this schema's types and validate the result.")
     ] = None,
@@ -86,6 +101,7 @@ def convert(
         int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
     read_as: ReadAs = None,
+    yes: Yes = False,
 ) -> None:
     """Convert a table to another format, units or column names.
 
@@ -94,24 +110,27 @@ def convert(
     (2024-01-31).
 
     Shows the first rows of the columns that --with changes, before and after. With --out, a row or value that cannot be
-    converted is reported, and no file is written.
+    converted is reported, and no file is written. A data set that --name stores inherits opt-outs and grants, and is
+    rebuilt like a join. See docs/lineage.md#convert-a-data-set.
 
     Example: lepton data convert rows.csv --with conversions.toml --out heart.csv
     """
     rules = "" if conversions is None else _read_text(conversions)
-    with byte_bar("converting") as bar:
+    with byte_bar("converting", quiet=name is not None) as bar:
         try:
             result = call_member(
                 context.obj,
                 lambda member: member.data.convert(
                     table,
                     out,
+                    name=name,
                     conversions=rules,
                     schema=schema,
                     version=version,
                     read_as=read_as or (),
                     progress=bar,
                 ),
+                yes=yes,
             )
         except NotConverted as error:
             _print_violations("values that could not be converted", error.shown)
@@ -120,6 +139,9 @@ def convert(
         if result.before.names or result.after.names:
             rows = [(number, *map(_cell, cells)) for number, *cells in preview.rows]
             print_table(f"first rows {title} conversion", ["row", *preview.names], rows)
+    if name is not None and result.stored is not None:
+        print_text(derived_summary(name, result.stored))
+        return
     if out is None:
         console.print("This was a preview. To write the result, add --out FILE.")
         return

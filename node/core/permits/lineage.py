@@ -18,6 +18,7 @@ class Step(enum.IntEnum):
 
     JOIN = 1
     LINKAGE = 2
+    CONVERSION = 3
 
 
 @dataclass(frozen=True, slots=True)
