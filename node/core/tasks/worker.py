@@ -5,7 +5,7 @@ The member prefetches items a few seconds before its cores would go idle. Its ow
 Every block costs all members CPU time, so a member with enough work takes and reports ranges in batches.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -133,11 +133,22 @@ class Worker:
             if work.result and not work.is_over and work.task.terms.sources and why_not_sent(range_id, work.task):
                 work.result, work.is_suspended = None, True
 
-    def poll(self, ledger: Readable, pools: Sequence[Pool], why_not: WhyNot, *, time_ms: int) -> list[Effect]:
-        """Return the effects to perform."""
+    def poll(
+        self,
+        ledger: Readable,
+        pools: Sequence[Pool],
+        why_not: WhyNot,
+        *,
+        time_ms: int,
+        disputed: Collection[Digest] = (),
+    ) -> list[Effect]:
+        """Return the effects to perform.
+
+        In the `disputed` tasks, this member's own check delays a runner's ranges, so it takes no duplicates.
+        """
         book = view(ledger, tasks.NAME)
         effects = self._reconcile(book, pools, why_not)
-        waiting = self._waiting(book, pools, time_ms)
+        waiting = self._waiting(book, pools, disputed, time_ms)
         suspended = {range_id.task: work.task for range_id, work in self._ranges.items() if work.is_suspended}
         declines = self._decline(ledger, suspended | waiting, why_not, time_ms)
         waiting = {id_: task for id_, task in waiting.items() if id_ not in self._declined}
@@ -218,7 +229,9 @@ class Worker:
             and not may_be_reassigned
         )
 
-    def _waiting(self, book: View, pools: Sequence[Pool], time_ms: int) -> dict[Digest, Task]:
+    def _waiting(
+        self, book: View, pools: Sequence[Pool], disputed: Collection[Digest], time_ms: int
+    ) -> dict[Digest, Task]:
         """The tasks that have items available for this member and may use one of its pools."""
         waiting = {}
         for id_ in tasks.active(book):
@@ -226,7 +239,7 @@ class Worker:
             assert task is not None, "it is active"
             is_here = bool(task.terms.sources) or any(pool.is_for(task.owner) for pool in pools)
             offered = tasks.next_range(book, self.org, id_, task, 1, time_ms=time_ms) if is_here else None
-            if offered is not None and not _may_be_in_batch(offered, time_ms):
+            if offered is not None and not _may_be_waiting(offered, id_ in disputed, time_ms):
                 waiting[id_] = task
         return waiting
 
@@ -314,10 +327,10 @@ def is_recent(then_ms: int | None, time_ms: int) -> bool:
     return then_ms is not None and then_ms // BATCH_MS == time_ms // BATCH_MS
 
 
-def _may_be_in_batch(offered: Next, time_ms: int) -> bool:
-    """Whether this is another member's range that may be overdue only because its report or verdict is batched."""
+def _may_be_waiting(offered: Next, is_disputed: bool, time_ms: int) -> bool:
+    """Whether this is another member's range that may be overdue only because of a dispute or a batch."""
     taken = offered.found
-    return taken is not None and bool(taken.runs) and time_ms < taken.again_ms + BATCH_MS
+    return taken is not None and bool(taken.runs) and (is_disputed or time_ms < taken.again_ms + BATCH_MS)
 
 
 def _prefetch_count(slots: int, item_ms: int) -> int:

@@ -82,10 +82,12 @@ class TaskResult(TypedDict):
     """Whether an item gave different results when the owner repeated it, so that it could not be verified."""
     verified: dict[str, int]
     """For each lender whose values are in the result, how many of its items gave the same when they ran again here."""
+    rejected: list[str]
+    """The members whose results were rejected. `left_out` has the reasons."""
     unverified_files: list[str]
     """The output files that differed in those items, because the task exempts them or they differ on each run."""
     warnings: list[str]
-    """What was not verified, in sentences."""
+    """What was rejected or not verified, in sentences."""
 
 
 class Submission(TypedDict):

@@ -93,6 +93,8 @@ class Collector:
         self._inputs = inputs
         self._task_store = task_store
         self._checker = SpotChecker(org, inputs, task_store, runner)
+        self.disputes = self._checker.disputes
+        """See `SpotChecker.disputes`."""
         self._fetching: defaultdict[OrgId, asyncio.Lock] = defaultdict(asyncio.Lock)
         """Fetch one document per runner at a time, to bound memory use."""
         self._absences: Counter[OrgId] = Counter()

@@ -156,7 +156,8 @@ class TaskEngine(Capability):
             self._unfit.clear()
             why_not = partial(self._why_not, group, now_ms)
             self._worker.withhold(partial(self._permissions.why_not_sent, was_held=self._task_store.was_held))
-            for effect in self._worker.poll(self._state, available, why_not, time_ms=now_ms):
+            disputed = set(self._collector.disputes.values())
+            for effect in self._worker.poll(self._state, available, why_not, time_ms=now_ms, disputed=disputed):
                 match effect:
                     case RunRange():
                         self._running[effect.range_id] = effect.pool
@@ -323,7 +324,10 @@ class TaskEngine(Capability):
 
     def _record(self, effect: Collect, verification: Verification) -> None:
         due, verdict = effect.due, verification.verdict
-        if not verdict.fault:
+        if verdict.fault:
+            name = due.task.hex()[:12]
+            self._parts.log(f"excluded {due.runner} from task {name}: {verdict.fault}. See: lepton task show {name}")
+        else:
             self._owner.record_items(due.task, count=effect.count, failed=verification.failed)
         self._owner.record_verdict(due, verdict, verification.retried, was_compared=verification.was_compared)
         self._wake()
@@ -368,10 +372,12 @@ class TaskEngine(Capability):
             await self._finisher.finish(id_, task, _pool_spec(self._own_pool()))
 
     async def _cancel_collections(self, id_: Digest) -> None:
-        """They are duplicates now, or their items are among the remains."""
+        """They are duplicates now, or among the remains. Only a stop ends a dispute, which may reject a runner."""
         collections = [collection for collection, task in self._collections.items() if task == id_]
+        is_stopped = has_remains(view(self._state, tasks.NAME), id_)
         for collection in collections:
-            collection.cancel()
+            if is_stopped or collection not in self._collector.disputes:
+                collection.cancel()
         await asyncio.gather(*collections, return_exceptions=True)
         self._owner.abandon(id_)
 

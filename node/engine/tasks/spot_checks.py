@@ -33,7 +33,7 @@ REPEATS_MAX = 30
 REPEATS_S = 10.0
 """How long to rerun an item before blaming its runner. A random item with few values can repeat by chance."""
 TIMESTAMP_S = 2.0
-"""The pause before a file is reproduced, so that a timestamp in it changes. ZIP archives count in two seconds."""
+"""The least time between the starts of two runs, so that a timestamp changes. ZIP archives count in two seconds."""
 VERIFIED = "verified"
 UNVERIFIED_FILES = "unverified-files"
 
@@ -70,6 +70,8 @@ class SpotChecker:
         self._task_store = task_store
         self._runner = runner
         self._recording = asyncio.Lock()
+        self.disputes: dict[asyncio.Task[Any], Digest] = {}
+        """The callers whose check has found a difference that takes more runs to explain, with their tasks."""
 
     async def check(self, sample: Sample, pool: PoolSpec) -> Check:
         """Run an item again and compare. Raises `NotPermitted`, `OSError`."""
@@ -112,7 +114,8 @@ class SpotChecker:
 
     async def _reproduces_value(self, sample: Sample, local: Outcome, tolerance: float, pool: PoolSpec) -> bool:
         """If it doesn't, the task is marked as unreproducible."""
-        repeated = await self._repeat(sample, local, pool)
+        self._dispute(sample)
+        repeated = await self._repeat(sample, pool, _repeats(local))
         values = [one.value for one in repeated if one.failure is None]
         if await asyncio.to_thread(lambda: all(same(local.value, value, tolerance) for value in values)):
             if len(values) == len(repeated):
@@ -128,17 +131,29 @@ class SpotChecker:
         names = names.difference(await asyncio.to_thread(_unverified_files, self._task_store, sample.id))
         if not names:
             return names
-        await asyncio.sleep(TIMESTAMP_S)
-        for repeated in await self._repeat(sample, local, pool):
-            names -= _differing_files(local, repeated)
-            if repeated.files.keys() != local.files.keys():
-                # The names vary too, so the runner may honestly have others.
-                names.intersection_update(local.files)
+        self._dispute(sample)
+        await asyncio.sleep(max(0, TIMESTAMP_S - local.seconds))
+        # One run shows a timestamp. Only blaming the runner needs more.
+        for repeats in (1, _repeats(local)):
+            for repeated in await self._repeat(sample, pool, repeats):
+                names -= _differing_files(local, repeated)
+                if repeated.files.keys() != local.files.keys():
+                    # The names vary too, so the runner may honestly have others.
+                    names.intersection_update(local.files)
+            if not names:
+                break
         return names
 
-    async def _repeat(self, sample: Sample, local: Outcome, pool: PoolSpec) -> Sequence[Outcome]:
+    def _dispute(self, sample: Sample) -> None:
+        """The dispute lasts until the caller ends, because that has yet to store the finding."""
+        caller = asyncio.current_task()
+        assert caller is not None, "a coroutine runs in a task"
+        if caller not in self.disputes:
+            self.disputes[caller] = sample.id
+            caller.add_done_callback(self.disputes.pop)
+
+    async def _repeat(self, sample: Sample, pool: PoolSpec, repeats: int) -> Sequence[Outcome]:
         # A new process shows randomness drawn at import, and several runs in it show state kept between items.
-        repeats = max(REPEATS_MIN, min(REPEATS_MAX, int(REPEATS_S / max(local.seconds, 0.001))))
         return await self._runner.rerun(sample.id, sample.task, sample.item, pool, repeats=repeats)
 
     def _record(self, sample: Sample, unverified: Collection[str]) -> None:
@@ -166,6 +181,7 @@ def verification_summary(task_store: TaskStore, id_: Digest, lenders: Collection
     return {
         "unreproducible": any(map(task_store.is_unreproducible, chain)),
         "verified": dict(verified),
+        "rejected": sorted(task_store.faults(id_)),
         "unverified_files": sorted({name for task in chain for name in _unverified_files(task_store, task)}),
     }
 
@@ -184,6 +200,10 @@ def _unverified_files(task_store: TaskStore, id_: Digest) -> list[str]:
     except FileNotFoundError:
         return []
     return names
+
+
+def _repeats(local: Outcome) -> int:
+    return max(REPEATS_MIN, min(REPEATS_MAX, int(REPEATS_S / max(local.seconds, 0.001))))
 
 
 def _differing_files(left: Outcome, right: Outcome) -> set[str]:

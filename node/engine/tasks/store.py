@@ -371,7 +371,7 @@ class TaskStore:
         except FileNotFoundError:
             return None
         # Files of earlier releases lack these keys.
-        return with_verdict({"unreproducible": False, "verified": {}, "unverified_files": [], **result})
+        return with_verdict({"unreproducible": False, "verified": {}, "rejected": [], "unverified_files": [], **result})
 
     def begin(self, task: Digest) -> None:
         """Create a task's results folder, unless it was purged."""

@@ -1,4 +1,4 @@
-"""Decides whether a finished task has succeeded, and warns about what was not verified."""
+"""Decides whether a finished task has succeeded, and warns about what was rejected or not verified."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -23,7 +23,7 @@ def with_verdict(result: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _warnings(result: Mapping[str, Any]) -> list[str]:
-    warnings = []
+    warnings = [f"The results of {org} were rejected: {result['left_out'][org]}" for org in result.get("rejected", ())]
     if lenders := [org for org, count in result.get("verified", {}).items() if not count]:
         cause = "the items that were run again failed here, or need more resources than this machine has"
         if result["unreproducible"]:

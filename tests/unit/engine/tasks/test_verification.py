@@ -1,5 +1,6 @@
 """What the owner of a task verifies of a lender's results, and what the result says about it."""
 
+import asyncio
 import time
 from itertools import count
 
@@ -10,6 +11,7 @@ from node.base.work import ItemResult, Resources, WorkError
 from node.edge.compute.local import LocalEngine
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import UNVERIFIED_FILES, read_inputs
+from node.engine.tasks.engine import POLL_S
 from node.ledger.contracts import tasks
 from tests.tools.task_members import Echo
 
@@ -77,7 +79,8 @@ async def test_lender_with_different_files_is_excluded(members, start, at_lender
 
     end = await result_after_exclusion(members, id_ := members.propose(2))
 
-    assert (end["runners"], end["verified"], end["warnings"]) == ({"ada": 2}, {}, [])
+    assert (end["runners"], end["verified"], end["rejected"]) == ({"ada": 2}, {}, ["bob"])
+    assert end["warnings"] == [f"The results of bob were rejected: {end['left_out']['bob']}"]
     assert end["left_out"]["bob"].endswith("list it under `unverified_files` in the task file")
     files = members.task_store("ada").results(id_).glob("files/*/*")
     assert sorted(path.read_text() for path in files) == ["0", "1"]
@@ -126,6 +129,70 @@ async def test_timestamp_in_seconds_of_a_real_program_excludes_nobody(members):
     end = await members.result(members.propose(1, source))
 
     assert (end["left_out"], end["verified"], end["unverified_files"]) == ({}, {"bob": 1}, ["at"])
+
+
+class SlowRepeats(Writer):
+    """Its repeats wait for `may_repeat`."""
+
+    def __init__(self, files_of):
+        super().__init__(files_of)
+        self.repeats, self.may_repeat = [], asyncio.Event()
+
+    async def run(self, work, on_result):
+        if work.is_repeat:
+            self.repeats.append(len(work.items))
+            await self.may_repeat.wait()
+        await super().run(work, on_result)
+
+
+async def overdue_dispute(members, owner, at_lender):
+    """A task whose only range is overdue, because ada is still repeating bob's item."""
+    members.takers = {"bob"}
+    members.start("ada", owner)
+    members.start("bob", Writer(at_lender))
+    id_ = members.propose(1)
+    await members.until(lambda: owner.repeats)
+    members.bench.time_ms += 60_000
+    return id_
+
+
+async def test_owner_does_not_duplicate_a_range_that_its_own_repeats_delay(members, monkeypatch):
+    monkeypatch.setattr("node.engine.tasks.spot_checks.TIMESTAMP_S", 0)
+    clock = count()
+
+    def stamped(item):
+        return {"stamp.txt": str(next(clock))}
+
+    id_ = await overdue_dispute(members, owner := SlowRepeats(stamped), stamped)
+    members.takers.add("ada")
+    await asyncio.sleep(1.5 * POLL_S)
+    assert tasks.runner(members.bench.view, id_, "ada").taken == 0
+    members.takers.remove("ada")
+    owner.may_repeat.set()
+
+    end = await members.result(id_)
+
+    assert (end["runners"], end["verified"], end["unverified_files"]) == ({"bob": 1}, {"bob": 1}, ["stamp.txt"])
+    assert owner.repeats == [1]
+
+
+async def test_rejection_is_reported_although_a_duplicate_ends_the_task_first(members, monkeypatch):
+    monkeypatch.setattr("node.engine.tasks.spot_checks.TIMESTAMP_S", 0)
+    id_ = await overdue_dispute(members, owner := SlowRepeats(hour), lambda item: hour(item + 9))
+    # Like a duplicate that ada took just before the dispute.
+    members.call("ada", "take", tasks.Take((), (id_,), 1))
+    members.reporters.add("ada")
+    await members.until(lambda: not tasks.is_active(members.bench.view, id_))
+    await asyncio.sleep(0.2)
+    owner.may_repeat.set()
+
+    end = await members.result(id_)
+
+    assert (end["error"], end["runners"], end["rejected"]) == (None, {"ada": 1}, ["bob"])
+    (warning,) = end["warnings"]
+    assert "hour.txt" in warning
+    assert "unverified_files" in warning
+    assert any(line.startswith("excluded bob from task") for line in members.logs["ada"])
 
 
 def cannot_load(item):
