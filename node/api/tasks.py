@@ -39,6 +39,7 @@ from node.edge.rpc.compute_shapes import LedgerLending, LedgerTask, Submission
 from node.edge.storage import load_data_keys
 from node.engine.tasks import TaskStore
 from node.engine.tasks.logs import read_logs
+from node.engine.tasks.summary import explained
 from node.ledger.contracts.tasks import Propose, RangeId, Source, Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
 
@@ -443,7 +444,13 @@ def _with_details(store: TaskStore, task: LedgerTask) -> Task:
     end = None if task["state"] == "active" else store.end(id_)
     left_out = store.with_faults(id_, task["left_out"])
     error = None if end is None else end["error"]
-    return {**task, "left_out": left_out, "error": error, "is_purged": store.is_purged(id_)}
+    return {
+        **task,
+        "why": explained(task["why"]),
+        "left_out": left_out,
+        "error": error,
+        "is_purged": store.is_purged(id_),
+    }
 
 
 def _is_visible_letter(char: str) -> bool:

@@ -90,6 +90,8 @@ async def test_rows_are_plain_only_in_finished_results_and_an_erasure_deletes_th
             assert [await owner.tasks.logs(task, item) for item in (None, 0)] == [[], []]
         assert owner.tasks.waiting() == []
         assert f"lepton purge {combined[:12]}" in " ".join(erased.unreachable)
+        recipients = {note.partition(",")[0] for note in erased.unreachable if "received results" in note}
+        assert recipients == {f"m2 may have received results of its task {task[:12]}" for task in (released, held)}
         await owner.purge(combined)
         cipher = task_store_of(owner._session).cipher
         stored = [path for path in cluster["m1"].folder.tasks.rglob("*") if path.is_file()]
@@ -97,6 +99,24 @@ async def test_rows_are_plain_only_in_finished_results_and_an_erasure_deletes_th
     output = "".join(capfd.readouterr())
     assert "failed on this member's data" in output
     assert MARKER not in output
+
+
+async def test_erasure_treats_a_task_with_a_copy_among_its_files_like_one_on_the_data_set(tmp_path):
+    (tmp_path / "prints.py").write_text("def run(item, data, config): print(open(config['files']['copy.csv']).read())")
+    (tmp_path / "copy.csv").write_text(ROWS)
+    (tmp_path / "task.toml").write_text('program = "prints.py"\nsplit = 1\nfiles = ["copy.csv"]\n')
+    async with Cluster(1, network="memory") as cluster, cluster["m1"].connect(say=print) as owner:
+        use_held_keys(owner, cluster["m1"])
+        await add_rows(cluster, "m1/rows", ROWS, tmp_path)
+        task = (await owner.tasks.run(tmp_path / "task.toml")).id
+        await cluster.until(lambda: owner.tasks.end(task), WAIT_S)
+        assert MARKER in json.dumps(await owner.tasks.logs(task, 0))
+
+        await owner.data.exclude("rows", column="id", ids=["p0"])
+        erased = await owner.data.erase("rows")
+
+        assert await owner.tasks.logs(task, 0) == []
+        assert f"lepton purge {task[:12]}" in " ".join(erased.unreachable)
 
 
 async def test_command_in_another_process_reads_a_log_without_the_passphrase():

@@ -19,7 +19,7 @@ _RANGES = f"{'[0-9]' * 7}*"
 
 @dataclass(frozen=True, slots=True)
 class TaskTraces:
-    """What this member has of a task that has read a retired version, or of a retry of such a task."""
+    """What this member has of a task that has read a retired version or a copy of one, or of its retry."""
 
     task: Digest
     files: tuple[Path, ...]
@@ -27,6 +27,8 @@ class TaskTraces:
     results: Path | None
     """The results folder, if the task is this member's."""
     is_running: bool
+    recipients: tuple[str, ...]
+    """Who gets the results, if the task is another member's."""
 
     @property
     def name(self) -> str:
@@ -46,18 +48,19 @@ class TaskTraces:
 
 def task_traces(folder: Folder, data_sets: Collection[str]) -> Iterator[TaskTraces]:
     """The tasks that have read a retired version of these data sets. Blocks, and raises `OSError`."""
-    store, readers = TaskStore(folder.tasks), set()
-    for task, roots in tasks_that_read(journal_of(folder).read(), data_sets):
-        # Release 0.6.0 didn't record the version.
+    store = TaskStore(folder.tasks)
+    readers: dict[Digest, tuple[str, ...]] = {}
+    for task, roots, recipients in tasks_that_read(journal_of(folder).read(), data_sets):
+        # Release 0.6.0 didn't record the version, and some copies have none.
         if not roots or any(retiring_data_set(folder, root) for root in roots):
-            readers.add(task)
-    retries = {task for task in store.own_tasks() if readers.intersection(with_earlier(store, task))}
-    for task in sorted(readers | retries):
+            readers[task] = recipients
+    retries = {task for task in store.own_tasks() if readers.keys() & with_earlier(store, task)}
+    for task in sorted(readers.keys() | retries):
         results, is_running = store.results(task), store.is_unfinished(task)
         files = [path for path in store.folders_of(task) if path.parent.name in ("logs", "runs")]
         if not is_running:
             files += [*results.glob(_RANGES), *results.glob("ranges")]
-        yield TaskTraces(task, tuple(files), results if results.exists() else None, is_running)
+        yield TaskTraces(task, tuple(files), results if results.exists() else None, is_running, readers.get(task, ()))
 
 
 def running_notes(traces: Collection[TaskTraces]) -> Iterator[str]:
@@ -71,9 +74,15 @@ def running_notes(traces: Collection[TaskTraces]) -> Iterator[str]:
 
 
 def result_notes(traces: Collection[TaskTraces]) -> Iterator[str]:
-    """The finished results, which users' programs read."""
+    """The finished results, which users' programs read, and those that other members have."""
     for each in (each for each in traces if each.results is not None and not each.is_running):
         yield (
             f"The results of task {each.name} in {each.results} were computed from excluded persons, and may quote "
             f"them. To delete them, run: lepton purge {each.name}"
         )
+    for each in traces:
+        for org in each.recipients:
+            yield (
+                f"{org} may have received results of its task {each.name}, which were computed from excluded persons, "
+                "and may quote them. Ask it to purge that task."
+            )

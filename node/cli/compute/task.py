@@ -122,9 +122,12 @@ def logs(
             # The margin keeps a line from passing for this command's own output.
             typer.echo(sanitize(f"  | {line}", keep_newlines=False))
     if not runs:
-        typer.echo(
-            "This member has no log of a failed item." if item is None else f"This member has no log of item {item}."
-        )
+        subject = "a failed item" if item is None else f"item {item}"
+        if context.obj.remote:
+            # The server doesn't say whether it has hidden one, because even a failure may wait for review.
+            typer.echo(f"There is no log of {subject} that you may read. Only admins get logs on this member's data.")
+        else:
+            typer.echo(f"This member has no log of {subject}.")
 
 
 @commands.command()

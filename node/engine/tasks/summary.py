@@ -3,7 +3,14 @@
 from collections.abc import Mapping
 from typing import Any
 
+from node.core.tasks.owner import FORBIDDEN
+
 FILES_SHOWN_MAX = 5
+
+
+def explained(why: str) -> str:
+    """The ledger's reason for a stop, for the task's owner. The ledger has one text for both of these causes."""
+    return f"{why}, or has stopped the permit for this run" if why == FORBIDDEN else why
 
 
 def with_verdict(result: Mapping[str, Any]) -> dict[str, Any]:
@@ -12,7 +19,7 @@ def with_verdict(result: Mapping[str, Any]) -> dict[str, Any]:
     missing = total - result["items"]["done"] - failed
     errors = []
     if result["state"] != "done":
-        errors.append(f"the task was stopped: {result['why']}")
+        errors.append(f"the task was stopped: {explained(result['why'])}")
     elif missing > 0:
         errors.append(f"{missing} of {total} items have no result")
     if failed:

@@ -1,6 +1,7 @@
 """The versions that a task may read, and the tasks that have read a version."""
 
 from collections.abc import Collection, Iterator
+from typing import NamedTuple
 
 from node.base.types import Digest
 from node.core.permits import Journal, Kind
@@ -28,10 +29,24 @@ def versions_opened(journal: Journal, id_: Digest, data: str) -> list[Digest]:
     return roots
 
 
-def tasks_that_read(journal: Journal, data_sets: Collection[str]) -> Iterator[tuple[Digest, list[Digest]]]:
-    """Any member's tasks on these data sets, with the fingerprints that they opened; once for each data set."""
+class Reading(NamedTuple):
+    """A task's use of one data set."""
+
+    task: Digest
+    roots: list[Digest]
+    """The fingerprints of the versions; empty if they are unknown."""
+    recipients: tuple[str, ...] = ()
+    """The other members that get the task's results."""
+
+
+def tasks_that_read(journal: Journal, data_sets: Collection[str]) -> Iterator[Reading]:
+    """Any member's tasks on these data sets, and this member's tasks with a copy of one among their files."""
     for permit in journal.permits(Kind.GRANT, Kind.TASK, stopped=True):
+        for copy in journal.lineage.copies(permit.name.id):
+            if copy.data in data_sets and permit.name.kind is Kind.TASK:
+                yield Reading(Digest(bytes.fromhex(permit.name.subject)), [copy.root] if copy.root else [])
+        recipients = tuple(permit.orgs) if permit.name.kind is Kind.GRANT else ()
         for data in set(permit.data).intersection(data_sets):
             slots = (TaskSlot.parse(release.slot) for release in journal.releases(permit.name))
             for id_ in {Digest(slot.task) for slot in slots if slot is not None}:
-                yield id_, versions_opened(journal, id_, data)
+                yield Reading(id_, versions_opened(journal, id_, data), recipients)

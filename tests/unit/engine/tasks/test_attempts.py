@@ -297,7 +297,9 @@ async def test_forbidding_a_remote_users_program_stops_the_task_and_keeps_no_unc
 
     end = await members.result(id_)
 
-    assert end["error"] == "the task was stopped: its owner no longer allows the program"
+    assert end["error"] == (
+        "the task was stopped: its owner no longer allows the program, or has stopped the permit for this run"
+    )
     assert (end["items"]["done"], end["left_out"]) == (0, {})
     assert len(reruns) == (moment == "during the check")
 

@@ -39,7 +39,7 @@ async def shown_at_owner(members, id_):
 
     async def query(_topic, task):
         refused = tasks.runner(members.bench.view, id_, "bob").refused
-        return [{"id": task, "state": "active", "left_out": {"bob": refused}}]
+        return [{"id": task, "state": "active", "why": "", "left_out": {"bob": refused}}]
 
     root = members.folder / "member"
     root.mkdir()
