@@ -15,6 +15,7 @@ from typing import Any
 from node.base.codec import encode
 from node.base.crypto.task_files import task_key
 from node.base.free_space import NoSpace
+from node.base.messages import Message
 from node.base.ports import Writes
 from node.base.types import Digest, Height, data_owner
 from node.base.work import WorkError
@@ -326,7 +327,8 @@ class TaskEngine(Capability):
         due, verdict = effect.due, verification.verdict
         if verdict.fault:
             name = due.task.hex()[:12]
-            self._parts.log(f"excluded {due.runner} from task {name}: {verdict.fault}. See: lepton task show {name}")
+            advice = Message.of("For the details, run: {lepton task show} {id}", id=name)
+            self._parts.log(f"excluded {due.runner} from task {name}: {verdict.fault}. {advice}")
         else:
             self._owner.record_items(due.task, count=effect.count, failed=verification.failed)
         self._owner.record_verdict(due, verdict, verification.retried, was_compared=verification.was_compared)
