@@ -211,6 +211,7 @@ async def test_a_task_a_fetch_an_export_and_a_removal_are_recorded(tmp_path):
         with (
             pytest.warns(UserWarning, match="m1 can go on using"),
             pytest.warns(UserWarning, match="m1 already holds a key"),
+            pytest.warns(UserWarning, match="was exported to"),
         ):
             await member.data.remove("rows")
 

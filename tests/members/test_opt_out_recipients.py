@@ -38,7 +38,10 @@ async def test_a_recipient_is_asked_to_delete_only_the_retired_versions_and_thei
         await watch.ask(everything=True)
 
         assert await to_delete(member) == [f"lepton data remove {DATA} --ended"]
-        await member.data.remove(DATA, ended=True)
+        notes = []
+        async with owner(m1, say=notes.append) as remover:
+            await remover.data.remove(DATA, ended=True)
+        assert [note for note in notes if "shares rows" in note] == []
         assert stored(m1) == {("m1/clients", 1), (DATA, 2), (DATA, 3), ("m1/joined", 2), ("m1/joined", 3)}
 
         await insurer.data.exclude("book", column="id", ids=["c4"])

@@ -80,7 +80,8 @@ async def remove_ended(session: Session, name: str, number: int | None) -> Remov
     for version in versions:
         if version.received is not None:
             places = await run_in_thread(partial(_with_added_copies, session, vault, places, version))
-    for note in _remaining_rows(session, vault, places, versions):
+    # The lineage says which joined versions have the rows, so only copies that were added again can remain.
+    for note in _remaining_rows(session, vault, places, versions, suspects=places.copies):
         session.say(note)
     records, short_name = vault.records_of(data)
     for damage in records.look(short_name)[1]:
@@ -217,11 +218,18 @@ def _question(session: Session, name: str, selected: Version, derived: Sequence[
     return Question(words=f"Delete version {selected.number} of {name}{also}? {warning}", notes=tuple(notes))
 
 
-def _remaining_rows(session: Session, vault: Vault, places: Whereabouts, deleted: Sequence[Version]) -> Iterator[str]:
+def _remaining_rows(
+    session: Session,
+    vault: Vault,
+    places: Whereabouts,
+    deleted: Sequence[Version],
+    suspects: Sequence[str] | None = None,
+) -> Iterator[str]:
+    """`suspects` are the data sets whose remaining versions may have the rows; by default, all related ones."""
     (data,) = places.named
     with shown_to(session) as shown:
         yield from held_keys(shown, places.data_sets)
-        for other in places.others:
+        for other in places.others if suspects is None else suspects:
             versions, damages = vault.records.look(other.partition("/")[2])
             kept: list[Version | Damage] = [*(version for version in versions if version not in deleted), *damages]
             for version in kept:

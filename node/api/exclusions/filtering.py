@@ -14,12 +14,14 @@ from typing import BinaryIO
 import numpy as np
 
 from node.analytics.data.row_sets import Numbering, renumbered
+from node.analytics.linkage.messages import KEY_COLUMN
 from node.app.consent.datasets.exclusions import copies_of, ruled_out
 from node.app.consent.datasets.lineage import record_exclusion
 from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.folder.settings import Folder
 from node.app.text.units import counted
 from node.base.errors import ExplainedError
+from node.base.messages import has_code
 from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS, plain_suffix, table_stem
 from node.base.types import Digest
 from node.edge.databases.scratch import ScratchFile
@@ -91,7 +93,14 @@ def find_excluded(table: Table, lists: Sequence[IdList], exclusions: Exclusions)
     if table.source.kind not in TABLE_KINDS.values():
         raise SourceRefused(f"{table.source.name} is not a table, so it has no column {lists[0].column}")
     read_as, seen = parse_read_as(exclusions.read_as), exclusions.seen
-    each = [find_persons(table.source, one.column, one.ids, read_as, one.by, seen) for one in merged_lists(lists)]
+    each = []
+    for one in merged_lists(lists):
+        matches = find_persons(table.source, one.column, one.ids, read_as, one.by, seen)
+        if one.column.startswith(KEY_COLUMN):
+            # In a left join, a row without a key has nothing from that linkage.
+            notes = tuple(note for note in matches.notes if not has_code(note, "ids-missing"))
+            matches = replace(matches, notes=notes)
+        each.append(matches)
     return Matches(
         each[0].numbers,
         np.logical_or.reduce([matches.is_listed for matches in each]),

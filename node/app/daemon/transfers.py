@@ -17,7 +17,8 @@ from node.edge.vault import Download, VaultError, redact
 from node.engine.transfer import DownloadTarget, NoCopy, TransferEngine, describe_target
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, Fetch, State
-from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.access.validation import all_agreements
+from node.ledger.contracts.agreements import Operation, why_not_in_force
 from node.ledger.contracts.contract import view
 
 FETCH_WAIT_S = 60.0
@@ -158,11 +159,14 @@ class Transfers:
         return max(expected or covering, key=lambda basis: _preference(self._terms(basis), number))
 
     def _require_signed(self, data: str) -> None:
-        """Raise `OperatorRefusal` if a grant for the data set waits for a signature."""
-        for id_ in own_requests(self._state, self._org, data, State.GRANTED):
-            refusal = access.grant_refusal(self._state, id_, time_ms=now_ms(self._state))
-            if refusal is not None and refusal.code == "agreement-not-signed":
-                raise OperatorRefusal(f"cannot fetch {data} yet. {refusal.reason}")
+        """Raise `OperatorRefusal` if this member has signed an agreement on the data set that others have yet to."""
+        for id_, record in all_agreements(self._state):
+            is_own = self._org in record.terms.parties and self._org not in record.missing
+            refusal = why_not_in_force(record, time_ms=now_ms(self._state))
+            if is_own and data in record.terms.data and refusal is not None and refusal.code == "not-signed":
+                raise OperatorRefusal(
+                    f"cannot fetch {data} yet: {', '.join(record.missing)} has yet to sign agreement {id_.hex()[:8]}"
+                )
 
     def _newest_covered(self, data: str, basis: bytes, newest: int) -> int:
         """The version to fetch by default."""

@@ -313,8 +313,8 @@ def extract(
 ) -> None:
     """Decrypt a data set and write out its original files.
 
-    A fetched data set can be extracted only if it was fetched under a grant to download it. That still works after
-    the grant has ended, so remove the data set if you may no longer use it.
+    A fetched data set can be extracted only if it was fetched under a grant to download it, and only until that
+    grant ends.
 
     Example: lepton data extract patients --to restored
     """
