@@ -38,7 +38,9 @@ async def score(
     await member.models.file(model)
     # The command's own entries name the server's user, not the person.
     await run_in_thread(lambda: AuditTrail(folder).require("data-exported", data=data, model=model, to="HTTP API"))
-    options = [f"--dataset={data}", *(f"--keep={column}" for column in keep)]
+    options = [f"--dataset={data}"]
+    for column in keep:
+        options += ["--keep", column]
     if threshold is not None:
         options.append(f"--threshold={threshold}")
     directory = StagingDirectory()
