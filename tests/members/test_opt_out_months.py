@@ -142,7 +142,8 @@ async def test_erase_filters_the_versions_that_an_earlier_release_only_retired(t
         await bank.data.exclude("loans", column="nid", ids=[5])
         # Release 0.7.0 stored the ids, and retired all earlier versions without replacing them.
         record = bank.vault.exclusions.read("loans")
-        bank.vault.exclusions.keep("loans", replace(record, lists=(replace(record.lists[0], ids=("1", "5")),)))
+        further = replace(record.lists[0], ids=("1",))
+        bank.vault.exclusions.keep("loans", replace(record, lists=(*record.lists, further)))
         earlier = [bank.vault.records.version("loans", number).root for number in (1, 2)]
         record_exclusion(bank.node.folder, bank.vault, "loans", earlier)
 
