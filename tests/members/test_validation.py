@@ -124,6 +124,7 @@ async def test_a_members_own_codes_apply_to_validation_and_to_its_predictions():
         assert "excluded 20 of 460 rows, in which the label ill is missing" in comparison.notes
 
 
+@pytest.mark.tier("release")
 async def test_a_site_validates_a_job_whose_end_its_journal_has_not_yet_followed(monkeypatch):
     async with study_cluster() as net:
         await net.start(kinds=("validate",))

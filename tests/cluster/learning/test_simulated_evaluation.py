@@ -14,6 +14,7 @@ from tests.tools.evaluated_script import SCRIPT, expected_scores, trained_script
 from tests.tools.tree_jobs import HEADER, tree_job, tree_rows
 
 
+@pytest.mark.tier("release")
 def test_a_scripts_model_file_works_by_itself(tmp_path):
     model = trained_script(tmp_path)
     data = {"east": write_examples(tmp_path / "east.pt", 20, 1), "west": write_examples(tmp_path / "west.pt", 60, 2)}

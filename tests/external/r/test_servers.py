@@ -84,6 +84,7 @@ async def test_a_query_is_not_asked_again_at_a_server_that_may_have_forgotten_it
     assert [path.rpartition("/")[2] for path, _ in requests] == ["whoami", "list", "count", "wait"]
 
 
+@pytest.mark.tier("release")
 async def test_lost_requests_and_replies_ask_each_query_once(rscript, site):  # noqa: F811
     script = "study <- lepton::connect(); for (i in 1:4) { set.seed(1); print(lepton::fed_count(study)) }"
     async with site() as net, LossyProxy(net.http.base_url.port) as proxy:

@@ -109,6 +109,7 @@ async def test_a_propensity_analysis_equals_that_of_r(cluster, rscript, tmp_path
         assert verify_page(tmp_path / name, read_genesis(folder.genesis)).result["rows"] == 2982
 
 
+@pytest.mark.tier("release")
 async def test_a_private_study_has_noise_in_every_method_and_no_hidden_cost(rscript, tmp_path):
     async with private_study(tmp_path) as (cluster, _, url, _):
         script = f"testthat::test_file('{HERE / 'private.R'}', 'check', stop_on_failure = TRUE)"

@@ -64,6 +64,7 @@ def test_it_sees_only_its_inputs_and_must_not_leave_its_loop(folder):
     assert "sees False False print('ran')" in lines
 
 
+@pytest.mark.tier("release")
 def test_a_crash_has_the_scripts_own_line(folder):
     with pytest.raises(LearnerError, match="patient 17") as error:
         try_script(folder, [], arguments=["a", "b"])

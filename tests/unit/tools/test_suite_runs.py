@@ -75,6 +75,7 @@ def test_each_test_is_in_exactly_one_tier(checkout):
     assert release == {("unit", "variant[1]"), ("new", "variant[1]")}
 
 
+@pytest.mark.tier("release")
 def test_files_of_later_tiers_are_not_imported(checkout):
     checkout.write("tests/unit/test_it.py", "def test_it(): ...")
     checkout.write("tests/unit/test_later.py", 'import pytest\npytestmark = TIER("ci")\nraise ImportError')
@@ -85,6 +86,7 @@ def test_files_of_later_tiers_are_not_imported(checkout):
 
 
 @pytest.mark.parametrize("marker", ['pytestmark = TIER("CI")', '@TIER("c" + "i")'])
+@pytest.mark.tier("release")
 def test_tier_that_the_text_does_not_show_is_rejected(checkout, marker):
     checkout.write("tests/unit/test_it.py", f"import pytest\n{marker}\ndef test_it(): ...")
 
