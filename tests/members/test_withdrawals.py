@@ -191,6 +191,7 @@ async def test_data_that_a_restored_vault_lacks_is_reported_until_it_is_added_ag
 
         await add_rows(cluster, DATA, "a\n2\n", tmp_path)
         await add_rows(cluster, "m2/more", "a\n3\n", tmp_path)
+        assert [(await member.data.show(name))["version"] for name in ("rows", "more")] == [3, 2], "as on the ledger"
         await member.data.remove("more")
         assert await reported() == ([], [])
 

@@ -185,10 +185,10 @@ async def publish_version(session: Session, vault: Vault, version: Version, new:
     vault.published(version, outcome.transaction)
     await Sharing(session).ask_for_copies(new.name, version.root, new.holders)
     number = await run_in_thread(lambda: _number_on_ledger(session, version))
-    if number is not None and number < version.number:
+    if number is not None and number != version.number:
         session.say(
             f"version {version.number} of {version.name} is version {number} on the ledger, in results and for other "
-            "members, because your vault also numbers unregistered versions, such as earlier ones after an opt-out"
+            "members, because your vault also numbers unregistered versions, and may lack some after a restore"
         )
     return outcome
 

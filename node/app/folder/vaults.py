@@ -8,11 +8,15 @@ from pathlib import Path
 from node.app.folder.creation import member_passphrase
 from node.app.folder.live import copy_notice, require_own_stores
 from node.app.folder.settings import Folder, read_settings
+from node.app.folder.stored_ledger import stored_ledger
+from node.base.codec import DecodeError
 from node.base.types import OrgId, PublicKey, is_org_id
 from node.edge.storage import PRIVATE_MODE, FileSealer, HeldKey, load_data_keys, write_atomically
 from node.edge.vault import Vault, Version, VersionDamaged, VersionNotFound
 from node.edge.vault.records import Records
 from node.edge.vault.sources import Column as VaultColumn
+from node.ledger.contracts import sharing
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import COLUMN_CHARACTERS_MAX, COLUMNS_MAX, Column, Description, Register
 
 
@@ -28,7 +32,17 @@ def vault_of(folder: Folder, org: OrgId, keys: Sequence[HeldKey]) -> Vault:
     """The vault in the member's folder. `keys` are the data keys, newest first."""
     secrets = tuple(key.secret for key in keys)
     notice = partial(copy_notice, folder)
-    return Vault(folder.vault, org, secrets, PublicKey(keys[0].public), FileSealer(*secrets), write_private, notice)
+    count = partial(_count_registered, folder)
+    public = PublicKey(keys[0].public)
+    return Vault(folder.vault, org, secrets, public, FileSealer(*secrets), write_private, notice, count)
+
+
+def _count_registered(folder: Folder, data: str) -> int:
+    """Counts the records, because a forged ledger could state any number."""
+    # A damaged ledger must not keep a member from writing to its vault.
+    with suppress(OSError, DecodeError), stored_ledger(folder) as state:
+        return len(list(sharing.versions(view(state, sharing.NAME), data)))
+    return 0
 
 
 def stored_versions(folder: Folder, org: OrgId) -> dict[str, list[int]]:

@@ -126,9 +126,8 @@ def restore(context: typer.Context, name: Name, version: Version = 0, json: Json
     if json:
         print_json(state)
     else:
-        console.print(
-            f"Restored version {state['version']} of {name}: {counted(state['chunks'], 'chunk')} in {state['place']}"
-        )
+        chunks = counted(state["chunks"], "chunk")
+        console.print(f"Version {state['version']} of {name} is complete: {chunks} in {state['place']}")
 
 
 def show_downloads(downloads: Sequence[Arrival]) -> None:

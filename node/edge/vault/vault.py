@@ -74,10 +74,12 @@ class Vault:
         sealer: Sealer,
         write: WriteFile,
         copy_notice: Callable[[], str | None] = lambda: None,
+        count_registered: Callable[[str], int] = lambda data: 0,
     ) -> None:
         """`data_keys` are the private data keys, newest first. `data_public` encrypts the keys of new versions.
 
-        While `copy_notice` returns a reason, nothing outside the member's folder is deleted.
+        While `copy_notice` returns a reason, nothing outside the member's folder is deleted. `count_registered` returns
+        how many versions of `owner/name` the ledger lists. A restored vault may lack some, and skips their numbers.
         """
         self._folder = folder
         self._org = org
@@ -88,6 +90,7 @@ class Vault:
         self._credentials = Credentials(folder, sealer, write)
         self._places = Places(folder)
         self._copy_notice = copy_notice
+        self._count_registered = count_registered
         self.records = Records(folder, org, write)
         self.exclusions = ExclusionStore(folder, sealer, write)
         self.pauses = Pauses(folder, write)
@@ -250,7 +253,7 @@ class Vault:
             version = Version(
                 owner=self._org,
                 name=name,
-                number=self.records.next_number(name),
+                number=max(self.records.next_number(name), self._count_registered(data) + 1),
                 id=id_,
                 kind=source.kind,
                 label=label,
