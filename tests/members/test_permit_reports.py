@@ -98,7 +98,9 @@ async def test_an_offline_opt_out_names_copies_and_grants_and_the_status_recalls
             assert notes["rows-remain"]["id"] == id_.hex()[:12]
             assert notes["rule-remains"]["orgs"] == M2
         async with owner(cluster[M1]) as member:
-            assert "not registered" in await command(cluster, "status")
+            status = await command(cluster, "status")
+            assert "not registered" in status
+            assert "arguments" in status
             await member.data.exclude("rows", column="id", ids=[1])
             assert (await member.status())["unregistered_data"] == []
 

@@ -78,9 +78,12 @@ class ExclusionWatch(Capability):
         return {"paused_data": paused, "unregistered_data": unregistered}
 
     def _is_registrable(self, name: str) -> bool:
-        """The inbox lists a latest version that is paused."""
+        """Whether repeating the exclusion would register the vault's latest version. The inbox lists a paused one."""
         latest = latest_record(self._folder, self._org, f"{self._org}/{name}")
-        return latest is not None and latest.copy_of is None and not retired_by(self._folder.vault, latest.root)
+        if latest is None or latest.copy_of is not None or retired_by(self._folder.vault, latest.root):
+            return False
+        registered = sharing.versions(view(self._state, sharing.NAME), latest.data)
+        return all(entry.commitment != latest.root for entry in registered)
 
     def _check_trail(self) -> None:
         try:

@@ -98,7 +98,9 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         rows.append(("data use paused", paused))
     rows += [("data set paused", why) for why in status.get("paused_data", {}).values()]
     for name in status.get("unregistered_data", ()):
-        advice = Message.of("the new version of {name}; repeat your command: {lepton data exclude} {name}", name=name)
+        advice = Message.of(
+            "the new version of {name}; repeat your last {lepton data exclude} with the same arguments", name=name
+        )
         rows.append(("not registered", advice))
     rows += [("keep until", sanitize(each["what"])) for each in status.get("purge_notices", ())]
     rows += [("cannot notify", error) for error in status.get("notification_errors", ())]
