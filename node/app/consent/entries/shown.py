@@ -93,9 +93,9 @@ class Shown:
     def agreement(self, id_: Digest, terms: agreements.Terms) -> Permit:
         """Its terms are the encoded `Terms`, and its data this member's part of theirs."""
         data = tuple(data for data in terms.data if data_owner(data) == self.org)
-        parties = self.journal.recipients(set(terms.parties) - {self.org})
+        recipients = self.journal.recipients(set(terms.recipients or terms.parties) - {self.org})
         name = Name.of(Kind.AGREEMENT, id_)
-        return Permit(name, terms.title, encode(terms), data, parties, expires_ms=terms.expires_ms)
+        return Permit(name, terms.title, encode(terms), data, recipients, expires_ms=terms.expires_ms)
 
     def rule(self, version: rules.Version) -> Permit:
         """Its terms are the encoded `RuleSet`, and its recipients the members that are older than it."""
