@@ -49,6 +49,9 @@ async def test_person_needs_an_exception_in_every_state_of_the_agreement(tmp_pat
         key = f"agreements/agreement/{agreement.hex()}"
         await net.forger.change(key, agreements.Agreement, terms=replace(net.terms(), expires_ms=1))
         await assert_refused(agreement, "has expired")
+        await net.cluster.until_height(net.west.height)
+        with pytest.raises(DaemonRefused, match=f"agreement {agreement.hex()[:8]} has expired. Draft a new one"):
+            await north.sharing.fetch(DATA)
         await net.forger.change(key, agreements.Agreement, withdrawn=agreements.Withdrawn("north", "", 0))
         await assert_refused(agreement, "was withdrawn by north")
         await net.forger.write({key: None, f"agreements/limited/{DATA}": None})
@@ -107,6 +110,7 @@ async def test_signing_grants_the_recipient_only_the_listed_columns(tmp_path):
         await settled(net, west.agreements.sign(agreement.hex(), grant=True))
 
         assert dict(net.questions[-1].rows)[f"grants {DATA}"].endswith("only these columns: age")
+        assert (await west.permits.show(agreement.hex()))["recipients"] == ["north"]
         (grant,) = [bytes.fromhex(request["id"]) for request in await west.requests.list()]
         await net.cluster.until_height(net.west.height)
         with pytest.raises(DaemonRefused, match="south has yet to sign"):

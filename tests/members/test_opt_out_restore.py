@@ -176,6 +176,26 @@ async def test_a_job_waits_for_the_confirmation(tmp_path):
         assert not job().is_left_out("m2")
 
 
+@pytest.mark.tier("release")
+async def test_a_lost_version_keeps_its_number_and_is_not_reported_as_unregistered(tmp_path):
+    async with Cluster(2, network="memory") as cluster, owner(cluster["m2"]) as member:
+        await add_rows(cluster, DATA, table(), tmp_path)
+        await grant(cluster, DATA, "m1", Operation.DOWNLOAD)
+        await register_lost_version(cluster, tmp_path)
+
+        # Only the lost version can have this person.
+        await member.data.exclude("rows", column="id", ids=["a"])
+
+        assert (await member.status())["unregistered_data"] == []
+        assert "The ledger lists none yet" in (await fetched(cluster["m1"], DATA))["why"]
+        await add_rows(cluster, DATA, table("m1"), tmp_path)
+        assert (await member.data.show("rows"))["version"] == (await fetched(cluster["m1"], DATA))["version"] == 3
+        restored = await asyncio.to_thread(
+            CliRunner().invoke, lepton, ["--dir", str(cluster["m2"].folder.root), "data", "restore", "rows"]
+        )
+        assert "Version 3 of rows is complete" in restored.output
+
+
 async def test_a_removed_version_pauses_nothing(tmp_path):
     async with Cluster(["m2"], network="memory") as cluster, owner(cluster["m2"]) as member:
         for org in ("m1", "m2"):

@@ -6,12 +6,14 @@ from typing import Any, cast
 
 from node.app.consent.datasets.fetch_versions import known_versions, latest_covered
 from node.app.consent.datasets.fetched import end_of, grants_for_data, own_requests
+from node.app.consent.entries.agreement_limit import AgreementLimit
+from node.app.consent.entries.shown import Shown
 from node.app.text.timestamps import now_ms
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
-from node.core.permits import Refusal
+from node.core.permits import Journal, Refusal
 from node.edge.rpc import OperatorRefusal, Outcome, data_shapes
 from node.edge.vault import Download, VaultError, redact
 from node.engine.transfer import DownloadTarget, NoCopy, TransferEngine, describe_target
@@ -48,6 +50,8 @@ class Transfers:
                 download["why"] = "its grant has ended"
             elif Refusal.OTHER_VERSION.value in download["why"]:
                 download["why"] += self._alternative(download["data"], download["version"])
+            elif Refusal.DATA_RETIRED.value in download["why"]:
+                download["why"] += self._successor(download["data"], download["version"])
         return downloads
 
     async def fetch(self, data: str, basis: bytes, version: int) -> data_shapes.Arrival:
@@ -128,6 +132,7 @@ class Transfers:
         if not fetchable:
             pending_id = self._pending_request(data)
             self._require_signed(data)
+            self._require_agreement(data)
             if valid and pending_id is None:
                 raise _not_fetchable(data, self._terms(valid[0]))
             raise OperatorRefusal(
@@ -168,6 +173,13 @@ class Transfers:
                     f"cannot fetch {data} yet: {', '.join(record.missing)} has yet to sign agreement {id_.hex()[:8]}"
                 )
 
+    def _require_agreement(self, data: str) -> None:
+        """Raise `OperatorRefusal` if the owner would refuse any request for lack of an agreement in force."""
+        # Only the owner's journal has agreements on its data, so the ledger's must do.
+        limit = AgreementLimit(Shown(self._org, self._state, Journal()))
+        if reason := limit.why_closed(data, self._org, now_ms(self._state)):
+            raise OperatorRefusal(f"{self._org} has no valid permission to fetch {data}; " + reason)
+
     def _newest_covered(self, data: str, basis: bytes, newest: int) -> int:
         """The version to fetch by default."""
         grants = [grant for grant in self._fetchable(data) if basis in (b"", grant.id)]
@@ -181,6 +193,13 @@ class Transfers:
         if not known:
             return ""
         return f". You have a grant for version {max(known)}"
+
+    def _successor(self, data: str, retired: int) -> str:
+        """What to append to the owner's refusal of a retired version. Its text is fixed, because peers match it."""
+        newest = sharing.data_set(view(self._state, sharing.NAME), data)
+        if newest is not None and newest.number > retired:
+            return f". The latest is version {newest.number}"
+        return f". The ledger lists none yet, so ask {data_owner(data)} for a new version"
 
     def _fetchable(self, data: str) -> list[Basis]:
         grants = grants_for_data(self._state, self._org, data)

@@ -57,6 +57,15 @@ class AgreementLimit:
             state=self._state(id_, org, now_ms),
         )
 
+    def why_closed(self, data: str, org: OrgId, now_ms: int) -> str | None:
+        """The `explanation`, unless an agreement in force can give the member access."""
+        for id_, terms in self._agreements(data, org).items():
+            record = self._records.get(id_)
+            is_in_force = record is not None and agreements.why_not_in_force(record, time_ms=now_ms) is None
+            if is_in_force and org in (terms.recipients or terms.parties):
+                return None
+        return self.explanation(data, org, now_ms)
+
     @cached_property
     def _records(self) -> dict[Digest, agreements.Agreement]:
         return dict(all_agreements(self._shown.state))
