@@ -266,6 +266,7 @@ async def test_a_restore_never_renews_a_quota_or_repeats_a_finished_linkage(tmp_
         await net.cluster.until(lambda: bank.up.backend.status()["paused_because"] is None, 4 * WAIT_S)
 
         assert "restored from a backup" in net.show(BANK, id_)["reason"]
+        assert "may have finished" in net.show(BANK, id_)["reason"]
         assert "withdrawn" in await refusal(bank, INSURER, StatusRequest(id_, bytes(32)))
         await net.approve(BANK, id_)
         await net.until(id_, "failed", [BANK])

@@ -107,7 +107,13 @@ class LinkageReport(Capability):
             return _Situation("approved" if record.state is State.APPROVED else "proposed")
         if permit is None or stop is not None:
             why = "this member has no permit for it" if stop is None else RESTORED
-            remedy = Message.of("{why}; to allow it, run: {lepton linkage approve} {id}", why=why, id=id_.hex()[:8])
+            remedy = Message.of(
+                "{why}. It may have finished, which the ledger doesn't record. Only if {peer} still waits for it, "
+                "run: {lepton linkage approve} {id}",
+                why=why,
+                peer=record.terms.peer_of(self.org),
+                id=id_.hex()[:8],
+            )
             return _Situation("blocked", remedy)
         situation = self._permitted_situation(id_, record, permit)
         # A run finishes in another thread, and its permit then looks expired to the gate.
