@@ -40,6 +40,7 @@ from node.cli.progress import byte_bar, row_bar
 from node.edge.vault import OrphanCleanup
 
 Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]
+StoredName = Annotated[str, typer.Argument(help="The name of the data set, or OWNER/NAME if you have fetched it.")]
 
 
 def add(
@@ -242,7 +243,7 @@ def _printing_misfits(json: bool) -> Iterator[None]:
 
 def show(
     context: typer.Context,
-    name: Name,
+    name: StoredName,
     version: Annotated[
         int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
@@ -304,7 +305,7 @@ def verify(
 
 def extract(
     context: typer.Context,
-    name: Name,
+    name: StoredName,
     to: Annotated[Path, typer.Option(help="The folder to write the unencrypted files to.")],
     version: Annotated[
         int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
