@@ -154,7 +154,7 @@ async def test_a_new_study_cannot_use_an_earlier_version_or_a_copy(tmp_path):
         assert history.owners == (("m1", "m2"),)
 
 
-@pytest.mark.parametrize("is_imported", [False, True])
+@pytest.mark.parametrize("is_imported", [False, in_release(True)])
 async def test_a_study_on_a_plain_file_resumes_on_the_data_set(tmp_path, is_imported):
     async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         (file := (tmp_path if is_imported else m2.folder.root) / "own.csv").write_text(table())

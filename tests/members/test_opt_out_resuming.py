@@ -10,6 +10,7 @@ from tests.members.test_opt_out import DATA, DESCRIPTION, assert_results_lack, i
 from tests.tools.inline_statistics import inline_statistics  # noqa: F401
 from tests.tools.sharing import add_rows, held_vault
 from tests.tools.study_cluster import rows_of, study_cluster
+from tests.tools.variants import in_release
 from tests.tools.workbooks import write_sheet
 
 pytestmark = pytest.mark.usefixtures("inline_statistics")
@@ -41,6 +42,7 @@ def write_workbook(path, **layout):
     return write_sheet(path, [[cell or None for cell in line.split(",")] for line in table().splitlines()], **layout)
 
 
+@pytest.mark.tier("release")
 async def test_a_study_on_the_visible_rows_of_a_workbook_resumes_without_the_hidden_ones(tmp_path):
     async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         workbook = write_workbook(tmp_path / "own.xlsx", hidden=[2, 3])
@@ -60,7 +62,7 @@ async def test_a_study_on_the_visible_rows_of_a_workbook_resumes_without_the_hid
         await assert_results_lack(bench, (0, 3, 4))
 
 
-@pytest.mark.parametrize("read_as", [VISIBLE, ("all-rows",)])
+@pytest.mark.parametrize("read_as", [VISIBLE, in_release(("all-rows",))])
 async def test_no_hidden_row_returns_after_the_opt_out_of_a_hidden_person(tmp_path, read_as):
     async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         workbook = write_workbook(tmp_path / "own.xlsx", hidden=[2, 3, 4, 5])
@@ -85,6 +87,7 @@ async def test_no_hidden_row_returns_after_the_opt_out_of_a_hidden_person(tmp_pa
                 await bench.approve("m2", "", data_set=f"m2/{name}")
 
 
+@pytest.mark.tier("release")
 async def test_a_study_on_a_workbook_that_was_added_later_needs_an_amendment(tmp_path):
     async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         workbook = write_workbook(m2.folder.root / "own.xlsx")

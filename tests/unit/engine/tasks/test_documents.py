@@ -7,6 +7,7 @@ import pytest
 
 from node.base.work import VALUE_BYTES_MAX
 from node.engine.tasks.documents import DOCUMENT_BYTES_MAX, DocumentError, Inputs, read_inputs, read_results, same
+from tests.tools.variants import in_release
 
 pytestmark = pytest.mark.tier("ci")
 
@@ -80,7 +81,7 @@ KEYS = b"".join(b'"%d":0,' % number for number in range(40_000))
     [
         (results_of_one, b'{"items":[', b"0,", b"0]}", 512 << 10, 1),
         (results_of_many, b'{"items":[', b"0,", b"0]}", DOCUMENT_BYTES_MAX, 4),
-        (results_of_many, b'{"items":[{"seconds":1,"value":[', b"0,", b"0]}]}", DOCUMENT_BYTES_MAX, 24),
+        in_release(results_of_many, b'{"items":[{"seconds":1,"value":[', b"0,", b"0]}]}", DOCUMENT_BYTES_MAX, 24),
         (results_of_many, b'{"items":[{"seconds":1,"value":"', b"a", b'"}]}', DOCUMENT_BYTES_MAX, 64),
         (results_of_many, b'{"items":', b"[", b"}", DOCUMENT_BYTES_MAX, 1),
         (results_of_many, b'{"other":[', b"0,", b"0]}", DOCUMENT_BYTES_MAX, 1),
@@ -88,7 +89,7 @@ KEYS = b"".join(b'"%d":0,' % number for number in range(40_000))
         (results_of_one, b'{"items":[{' + KEYS, b" ", b'"seconds":1}]}', 512 << 10, 16),
         (results_of_one, b'{"items":[{"files":{' + KEYS, b" ", b'"a":0},"seconds":1}]}', 512 << 10, 16),
         (inputs_of_some, HEAD + b'"items":[', b"[],", b"0]}", DOCUMENT_BYTES_MAX, 1),
-        (inputs_of_some, HEAD + b'"config":{"a":[', b"0,", b"0]}}", DOCUMENT_BYTES_MAX, 24),
+        in_release(inputs_of_some, HEAD + b'"config":{"a":[', b"0,", b"0]}}", DOCUMENT_BYTES_MAX, 24),
         (inputs_of_some, HEAD + b'"parts":[', b"0,", b"0]}", 512 << 10, 16),
         (inputs_of_some, HEAD + b'"files":{' + KEYS, b" ", b'"a":0}}', 512 << 10, 16),
     ],
