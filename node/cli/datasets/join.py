@@ -5,9 +5,9 @@ from typing import Annotated, Any
 import typer
 
 from node.api.data_results import Joined
-from node.app.text.units import counted
 from node.cli.basics import Json, Yes, print_json, print_text
 from node.cli.common import call_member
+from node.cli.datasets.table import derived_summary
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
 
 
@@ -118,12 +118,3 @@ def _as_json(result: Joined) -> dict[str, Any]:
         "changed": result.is_changed,
         "transaction": None if result.outcome is None else result.outcome.transaction.hex(),
     }
-
-
-def derived_summary(name: str, result: Joined) -> str:
-    """What a join, a conversion or a rebuild has added."""
-    version = f"version {result.version} of {name} ({counted(result.rows, 'row')})"
-    if not result.is_changed:
-        return f"Nothing has changed since {version}, so no version was added."
-    registered = "" if result.outcome is None else " and registered it on the ledger"
-    return f"Added {version} to your vault{registered}."
