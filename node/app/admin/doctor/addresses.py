@@ -11,6 +11,7 @@ import socket
 from collections.abc import Iterable
 from contextlib import suppress
 
+from node.app.admin.doctor.congestion import read_congestion_control
 from node.app.admin.doctor.snapshot import HostInfo, PortInfo, RouteInfo
 from node.base.ports import LinkError
 from node.edge.storage.identity import EVERY_INTERFACE
@@ -55,7 +56,7 @@ async def probe_host(peer_hosts: Iterable[str]) -> HostInfo:
     # An ordinary user's PATH often lacks the administrator's programs.
     path = os.pathsep.join([*os.get_exec_path(), "/usr/sbin", "/sbin"])
     firewall = next((program for program in FIREWALLS if shutil.which(program, path=path)), None)
-    return HostInfo(tuple(route for route in routes if route is not None), firewall)
+    return HostInfo(tuple(route for route in routes if route is not None), firewall, read_congestion_control())
 
 
 async def _route(host: str) -> RouteInfo | None:

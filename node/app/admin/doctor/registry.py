@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from node.app.admin.doctor.backups import backup_age
 from node.app.admin.doctor.clocks import clocks, ledger_ahead
 from node.app.admin.doctor.compute import compute
+from node.app.admin.doctor.congestion import congestion_control
 from node.app.admin.doctor.data import missing_data, released_data
 from node.app.admin.doctor.devices import devices
 from node.app.admin.doctor.filesystem import network_filesystem
@@ -75,6 +76,7 @@ CHECKS: tuple[Check | Store, ...] = (
     Check(ledger_ahead, watches="clocks"),
     Check(unconfirmed_date, watches="clocks"),
     Check(links),
+    Check(congestion_control),
     Check(admission),
     Check(quorum),
     Check(training),

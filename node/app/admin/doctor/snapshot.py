@@ -155,6 +155,8 @@ class HostInfo:
     routes: tuple[RouteInfo, ...] = ()
     firewall: str | None = None
     """The installed program that manages its firewall."""
+    congestion_control: str | None = None
+    """TCP's default algorithm, such as cubic; None if unknown."""
 
 
 @dataclass(frozen=True, slots=True)

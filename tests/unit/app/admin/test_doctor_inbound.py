@@ -5,8 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.admin.doctor import Severity
+from node.app.admin.doctor import Severity, examine
 from node.app.admin.doctor.addresses import probe_host, probe_port
+from node.app.admin.doctor.congestion import read_congestion_control
 from node.app.admin.doctor.inbound import REFUSED, ports
 from node.app.admin.doctor.network import links
 from node.app.admin.doctor.snapshot import HostInfo, PortInfo, RouteInfo
@@ -145,6 +146,26 @@ def test_listener_on_a_foreign_address_is_found_without_a_daemon():
 
     assert "not an address of this machine" in finding.says
     assert (finding.severity, finding.advice) == (Severity.PROBLEM, LISTEN)
+
+
+@pytest.mark.parametrize(
+    ("sysctl", "host", "is_recommended"),
+    [
+        ("cubic\n", PUBLIC_HOST, True),
+        ("bbr\n", PUBLIC_HOST, False),
+        (None, PUBLIC_HOST, False),
+        ("cubic\n", HostInfo(), False),
+    ],
+)
+def test_bbr_is_recommended_if_peers_are_on_other_machines(tmp_path, sysctl, host, is_recommended):
+    if sysctl is not None:
+        (tmp_path / "sysctl").write_text(sysctl)
+    host = replace(host, congestion_control=read_congestion_control(tmp_path / "sysctl"))
+
+    findings = examine(member(answering(OWN), host=host))
+
+    severities = [finding.severity for finding in findings if "tcp_congestion_control=bbr" in finding.advice]
+    assert severities == ([Severity.NOTE] if is_recommended else [])
 
 
 def with_daemon(snapshot, **changes):
