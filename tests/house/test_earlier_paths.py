@@ -29,6 +29,8 @@ assert node.common.units is sys.modules["node.app.text.units"]
 assert counted.__module__ == "node.app.text.units"
 assert "numpy" not in sys.modules
 """
+DELETED = ["node.authoring.drafts.sixteen_bits"]
+"""Internal modules of 0.7.0 whose feature is gone. No pickle refers to them."""
 
 
 def has_source(module: str) -> bool:
@@ -49,7 +51,7 @@ def test_every_module_of_a_moved_package_has_a_target() -> None:
 
     assert {package for package in packages if not has_source(package)} == MOVED_PACKAGES.keys()
     assert {"node.ml.metrics", "node.operator", "node.simulation.result"} <= targets.keys()
-    assert [module for module, target in targets.items() if not has_source(target)] == []
+    assert [module for module, target in targets.items() if not has_source(target)] == DELETED
 
 
 @pytest.mark.parametrize(

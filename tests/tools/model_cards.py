@@ -106,6 +106,7 @@ class Story:
             start_with = len(self.orgs) if without else None
             options = t.JobOptions(proposal.aggregation, patience=patience, privacy_cost=cost, start_with=start_with)
             options = replace(options, exact=exact is not None, privacy_unit=unit, server_optimizer=optimizer)
+            options = replace(options, rotates=proposal.aggregation.has_scales)
             self.id = self.call(self.orgs[0], "propose-job", t.ProposeJob(terms, t.named_terms(options)))
         elif without:
             self.id = self.call(self.orgs[0], "propose-with-early-start", t.EarlyStartTerms(proposal, len(self.orgs)))
@@ -127,12 +128,14 @@ class Story:
                 self.call(org, "prepared", t.Prepared(self.id, 0, sha256(exact or preprocessing), sha256(file), 3))
         return self
 
-    def commit(self, steps=None, *, late=None, clipped=0):
+    def commit(self, steps=None, *, late=None, clipped=0, discarded=0):
         """Everyone commits, with a metric that differs a little by member. The others report `late`."""
         job = self.job
         present = [org for org in t.awaited(job.current) if org != late]
         for index, org in enumerate(present):
-            commit = t.Commit(self.id, job.training_round, sha256(b"root"), -40, 0 if index else clipped)
+            commit = t.Commit(
+                self.id, job.training_round, sha256(b"root"), -40, discarded if index else clipped or discarded
+            )
             call = t.CommitFrom(commit, job.current.base, None if steps is None else steps + index)
             if job.aggregation.secure and job.training_round:
                 self.call(org, "commit-masked", t.CommitMasked(call, sha256(b"shares")))

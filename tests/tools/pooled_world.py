@@ -48,6 +48,7 @@ class PooledWorld(TrainingWorld):
             member.learner = ScoringLearner(member.org, length, curve, count)
 
     def proposal(self, terms, aggregation, **options):
+        options["rotates"] = aggregation.has_scales
         options = JobOptions(
             aggregation, holds_out=True, patience=self.patience, pooled_metrics=("dice", "loss"), **options
         )

@@ -32,7 +32,9 @@ def proposal(
     if aggregation.bits == PLAIN.bits and not aggregation.secure and not options.get("exact"):
         aggregation = replace(aggregation, bits=24)
     leaf_hash = LeafHash.BLAKE3 if protocol >= 3 else LeafHash.SHA256
-    chosen = JobOptions(aggregation, **{"leaf_hash": leaf_hash, "leaf_values_max": LEAF_VALUES_MAX, **options})
+    rotates = aggregation.has_scales and protocol >= 7
+    defaults = {"leaf_hash": leaf_hash, "leaf_values_max": LEAF_VALUES_MAX, "rotates": rotates}
+    chosen = JobOptions(aggregation, **defaults | options)
     if protocol >= 3:
         return "propose-job", ProposeJob(terms, named_terms(chosen))
     older = aggregation_terms(terms, chosen)

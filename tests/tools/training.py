@@ -63,8 +63,12 @@ FORGED_STATISTICS = b"rows of the table"
 
 def open_model(file: bytes) -> tuple[bytes, bytes]:
     """The preprocessing and parameters in a model file of `VectorFedAvg`."""
-    end = 8 + int.from_bytes(file[1:8], "big")
-    return bytes(file[8:end]), file[end + file[0] :]
+    end = 8 + int.from_bytes(file[4:8], "big")
+    return bytes(file[8:end]), file[end + file[0] + _scale_bytes(file) :]
+
+
+def _scale_bytes(file: bytes) -> int:
+    return int.from_bytes(file[1:4], "big")
 
 
 class VectorFedAvg(FedAvg):
@@ -78,7 +82,7 @@ class VectorFedAvg(FedAvg):
         preprocessing, parameters = open_model(file)
         header = bytes(file[: len(file) - len(parameters)])
         named = header[8 + len(preprocessing) :]
-        scales = named[: int(self.job.aggregation.has_scales)]
+        scales = named[: _scale_bytes(file)]
         digests, scores = named[len(scales) :], None
         if len(digests) % 32:
             digests, scores = digests[:-33], Digest(digests[-32:])
@@ -93,14 +97,15 @@ class VectorFedAvg(FedAvg):
         scales: bytes,
         scores: Digest | None = None,
     ) -> bytes:
-        named = scales + (optimizer or b"") + (b"S" + scores if scores else b"")
-        return bytes([len(named)]) + len(preprocessing).to_bytes(7, "big") + preprocessing + named
+        digests = (optimizer or b"") + (b"S" + scores if scores else b"")
+        sizes = bytes([len(digests)]) + len(scales).to_bytes(3, "big") + len(preprocessing).to_bytes(4, "big")
+        return sizes + preprocessing + scales + digests
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
         return Buffers()
 
     def _tensors(self, preprocessing: bytes) -> list[tuple[str, int]]:
-        return [("weights", self.job.length)]
+        return [("weights", self.learner.length)]
 
 
 class FakeLearner:

@@ -25,10 +25,12 @@ from node.base.ml.precision import CLIPPED_CODE
 from node.base.types import Digest, PublicKey
 from node.core.averaging.sum import CommittedUpdate, Packer, RuleError, Total, reduce_range
 from node.core.averaging.sum.masks import Masker, Unmasker
+from node.core.averaging.sum.shares import Seeds
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.algorithms.interface import Algorithm, State
 from node.engine.training.algorithms.script_sums import FIRST_STATE, ScriptSums
 from node.engine.training.boosting_log import BoostingLog, BoostingProgress, read_forest
+from node.engine.training.report import result_warning
 from node.engine.training.retention import SELECTION_DELAY
 from node.learning.spec.privacy import delta_warnings
 from node.learning.spec.statistics import OWN_COUNTS_NOTE, waived_protections
@@ -61,6 +63,11 @@ def with_start(job: Job, data: SiteData) -> Job:
         start = asyncio.run(site.learner.start(JOB, job.proposal.terms.recipe))
     terms = for_ledger(job.proposal.terms, start, LATEST)
     return replace(job, proposal=replace(job.proposal, terms=terms), start=start)
+
+
+def _seeds(site: SimulatedSite, job: JobView) -> Seeds:
+    """Masks cancel exactly, so a site needs none, except for one that dithers the rounding of rotated leaves."""
+    return {site.org: site.secret("self mask")} if job.options.rotates else {}
 
 
 class Federation:
@@ -212,14 +219,15 @@ class Federation:
         """Have the site evaluate the base model and train. The evaluation round has no update."""
         algorithm, number, update = algorithm_of(job, site.learner), record.training_round, None
         site.training_round, commit = number, training.Commit(JOB, number, _ROOT, EXPONENT_MIN, 0)
+        if job.options.rotates:
+            commit = replace(commit, clipped=algorithm.discarded(self._state))
         if job.is_evaluating:
             if not job.is_pooled:
                 await self._evaluate(site, job, number - 1)
         else:
             with blaming(site, f"in {'sum' if job.exact else 'round'} {number}"):
                 contribution = await algorithm.contribute(self._state, record, site)
-                # Masks cancel exactly, so a secure job gets none. It keeps its scale, clipping and dither.
-                masker = Masker(site.org, {}) if job.aggregation.secure else None
+                masker = Masker(site.org, _seeds(site, job)) if job.aggregation.secure else None
                 layout, weight = algorithm.layout(self._state), algorithm.weight(site.org)
                 encoded = Packer(layout, contribution, site.secret("seed"), masker, weight).finish()
             update = encoded.update
@@ -243,7 +251,8 @@ class Federation:
         assert record is not None, "the round is open"
         weights = [algorithm.weight(site.org) for site in self._sites]
         inputs = [[update.leaves(*span) for span in layout.chunks(0, layout.count)] for update in updates]
-        unmasker = Unmasker({}, sum(weights)) if job.aggregation.secure else None
+        seeds = {site.org: _seeds(site, job) for site in self._sites}
+        unmasker = Unmasker(seeds, sum(weights)) if job.aggregation.secure else None
         total = Total(layout, [reduce_range(layout, 0, layout.count, inputs, weights)], weights, unmasker)
         previous = self._path(number - 2) if algorithm.uses_previous_state and number > 1 else None
         if self._state.optimizer_digest is not None:
@@ -254,7 +263,7 @@ class Federation:
         except RuleError as error:
             raise SimulationError(f"cannot compute the model of round {number}: {error}") from error
         for note in self._state.notes:
-            self._note(Message.warning("round-result", "Round {round}: {note}", round=number, note=note))
+            self._note(result_warning(number, note))
         ranges = training.by_span(record.ranges).values() if job.aggregation.is_robust else zip(record.ranges)
         for index, entries in enumerate(ranges):
             for entry in entries:

@@ -34,6 +34,8 @@ class Report:
             say("As in a job, these counts and weights include the rows of excluded labels, which do not train.")
         if view.aggregation.secure and not view.exact:
             self.note("Secure aggregation clips and dithers updates as in a job. Masks cancel, and are skipped.")
+        if view.options.rotates:
+            self.note(f"As in a job, updates are rounded to {view.aggregation.bits} bits after the first round.")
         if view.is_pooled:
             say("Scores are means over the sites, weighted by their validation examples.")
         if view.aggregation.is_robust:

@@ -10,6 +10,7 @@ from node.api.session import Progress, Session, run_in_thread
 from node.api.training.outputs import require_unused
 from node.app.authoring.files.jobfile import JobFile
 from node.app.tasks.allowlist import command_notes, local_learner
+from node.base.ml.precision import zeros_warnings
 from node.base.read_hints import describe_inapplicable
 from node.engine.training.algorithms.averaging_check import averaging_warnings
 from node.learning.evaluation.dry_run import Trial, try_job
@@ -59,4 +60,8 @@ async def dry_run(
                 )
             )
     warnings = await run_in_thread(lambda: averaging_warnings(trial.statistics))
+    proposal = job.check(file)
+    bits = proposal.bits_for(trial.update_values)
+    if replace(proposal.aggregation, bits=bits).has_scales:
+        warnings += zeros_warnings(trial.with_zeros, bits)
     return replace(trial, notes=(*notes, *trial.notes, *warnings))

@@ -50,6 +50,11 @@ SIXTEEN_BITS: Final = (
     "With 16-bit updates, the rounding noise in a sum can show how many members changed a parameter, such as a rare "
     "word's embedding, and sometimes which members."
 )
+ROTATED: Final = (
+    "With {bits}-bit updates, each round adds rounding noise of a few percent of the average update. Unchanged values "
+    "in a changing tensor get it too, so pruned weights and padding rows may not stay exactly zero. An update that "
+    "grows about 25-fold in one round is discarded."
+)
 SECURE_OFF: Final = "Off. Each participant sees about {share} of every raw update, and more if some are offline."
 SECURE_OFF_NOISY: Final = (
     "Off. Each participant sees about {share} of every update with its noise, and more if some are offline."
@@ -199,11 +204,17 @@ def _describe_trees(job: shapes.Job, spec: JobSpec) -> list[Protection]:
     return [Protection(topic, tuple(sentences), {**values, **columns}) for topic, sentences in lines.items()]
 
 
+def _rounding(job: shapes.Job) -> tuple[str, ...]:
+    if job.get("rotates"):
+        return (ROTATED,)
+    return (SIXTEEN_BITS,) if job["aggregation"]["bits"] == 16 else ()
+
+
 def _secure(job: shapes.Job) -> Protection:
     count, minimum, aggregation = len(job["participants"]), job["minimum"], job["aggregation"]
     if aggregation["secure"]:
-        sentences = (SECURE_ON, SIXTEEN_BITS) if aggregation["bits"] == 16 else (SECURE_ON,)
-        return Protection("secure", sentences, {"minimum": minimum, "colluders": minimum - 1})
+        values = {"minimum": minimum, "colluders": minimum - 1, "bits": aggregation["bits"]}
+        return Protection("secure", (SECURE_ON, *_rounding(job)), values)
     if count == 1:
         return Protection("secure", (SINGLE_PARTICIPANT,))
     if job["state"] == "proposed":

@@ -149,7 +149,7 @@ def _aggregation(aggregation: Mapping[str, Any], translate: Translate) -> Iterat
         return
     yield aggregation["rule"]
     bits = aggregation["bits"]
-    yield translate("{bits}-bit updates", bits=str(bits)) if bits in (8, 16) else translate("full precision")
+    yield translate("{bits}-bit updates", bits=str(bits)) if bits <= 16 else translate("full precision")
     if aggregation["momentum"]:
         yield translate("server momentum {value}", value=f"{aggregation['momentum']:g}")
     if aggregation["max_update"]:

@@ -24,10 +24,6 @@ CLIPPED_CODE: Final = "update-clipped"
 POWER_OF_TWO_MAX: Final = 2**19
 """The largest one that `max_update` can be."""
 TENSORS_NAMED_MAX: Final = 3
-_ERROR_SHARE_MAX: Final = 0.25
-"""A tensor's change is drowned if the rounding error is more than this share of it."""
-_DROWNED_SHARE_MAX: Final = 0.1
-"""A few drowned values are normal, such as those of a bias before a normalization layer."""
 _BLOCK_VALUES: Final = 1 << 18
 
 
@@ -95,13 +91,20 @@ def range_warnings(report: Sequence[TensorPrecision], limit: float, *, is_first_
     return _clipping(report, f"the round's range of ±{limit:g}", is_adjustable=is_first_round)
 
 
-def is_drowned(changed: NDArray[np.float64], squares: NDArray[np.float64], error_squares: NDArray[np.float64]) -> bool:
-    """Whether rounding drowns much of an update.
-
-    For each tensor, the arrays have the number of changed values, and the sums of the squared changes and errors.
-    """
-    drowned = error_squares > _ERROR_SHARE_MAX**2 * squares
-    return bool(changed[drowned].sum() > _DROWNED_SHARE_MAX * changed.sum())
+def zeros_warnings(tensors: Sequence[str], bits: int) -> list[str]:
+    """Warn that these tensors have exact zeros, which a secure job's narrow updates would not keep."""
+    if not tensors:
+        return []
+    more = len(tensors) - TENSORS_NAMED_MAX
+    warning = Message.warning(
+        "zeros-get-noise",
+        "training leaves exact zeros in {tensors}, as pruning and an embedding's padding row do. This job's "
+        "{bits}-bit updates would add a little noise to them. If they must stay zero, set them to zero again before "
+        "each use of the model, or set bits = 32 in the job's [aggregation] table.",
+        tensors=", ".join(tensors[:TENSORS_NAMED_MAX]) + (f" and {more} more" if more > 0 else ""),
+        bits=bits,
+    )
+    return [warning]
 
 
 def power_of_two_above(value: float) -> float:

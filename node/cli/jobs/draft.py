@@ -289,7 +289,6 @@ def _from_script(
         environment=command_environment(folder.dir, environment),
         protocol=call_member(folder, known_protocol),
         epsilon=epsilon,
-        chooses_bits=True,
     )
     summary = [("rounds", str(draft.rounds)), ("arguments", shlex.join(draft.arguments) or "none")]
     summary += [("program", str(draft.program)), ("files for participants", ", ".join(draft.files))]
@@ -324,7 +323,6 @@ def _from_flower(
         node_config=node_config,
         force=target.force,
         protocol=call_member(folder, known_protocol),
-        chooses_bits=True,
     )
     summary = [("strategy", draft.strategy), ("rounds", str(draft.rounds)), ("program", str(draft.program))]
     print_table(f"Flower app in {out}", ["", ""], [*summary, ("files for participants", ", ".join(draft.files))])

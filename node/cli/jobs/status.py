@@ -36,7 +36,7 @@ class Notices:
             if first > self._last_unused + 1:
                 notes.append(f"Your rows were not used in training round {first}.")
             self._last_unused = max(self._last_unused, last)
-        messages = [as_note(note) for note in notes]
+        messages = [as_note(note) for note in dict.fromkeys(notes)]
         if reason := status["failing_jobs"].get(job["id"]):
             messages.append(f"This member cannot train: {reason}")
         messages += false_sums(job)

@@ -440,7 +440,7 @@ def _commitment(job: JobView, record: Record, outcome: TrainOutcome) -> tuple[st
     if job.aggregation.fixed_exponent is None:
         commit = Commit(job.id, record.training_round, outcome.root, outcome.peak_exponent, outcome.clipped)
     else:
-        commit = Commit(job.id, record.training_round, outcome.root, EXPONENT_MIN, 0)
+        commit = Commit(job.id, record.training_round, outcome.root, EXPONENT_MIN, outcome.discarded)
     if record.training_round == 0:
         return "commit", commit
     metric = outcome.metric if job.privacy_cost is None else None

@@ -133,6 +133,8 @@ class TrainOutcome:
     """The Merkle root of the shares of a masked update."""
     selected: Selected | None = None
     """The model that the job's pooled scores select so far."""
+    discarded: int = 0
+    """How many values the base's round has discarded, in a job that rotates its leaves."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -60,13 +60,19 @@ def footprint(job: JobView, keep: int) -> Footprint:
     backup = 0 if aggregation.is_robust or members == 1 else update // members
     inputs = update * ranges * (members - 1) // members + backup
     own_sums = sums * ranges // members
+    traffic = inputs + sums - own_sums
+    if job.options.rotates:
+        # The first round has full width.
+        update, backup, inputs, sums, own_sums = (
+            size * 32 // aggregation.bits for size in (update, backup, inputs, sums, own_sums)
+        )
     disk = model * _stored_models(job, rounds_kept(keep, model)) + _OVERLAPPING_ROUNDS * update
     if job.waits:
         disk += backup + own_sums
     if stays_on_disk(model):
         # The spools, of which the first is the trained model.
         disk += model + _OVERLAPPING_ROUNDS * update + inputs + sums
-    return Footprint(disk, inputs + sums - own_sums)
+    return Footprint(disk, traffic)
 
 
 def _stored_models(job: JobView, kept: int) -> int:

@@ -3,13 +3,18 @@
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from node.base.messages import has_code, recognize
+from node.base.messages import Message, has_code, recognize
 from node.base.ml.precision import CLIPPED_CODE
 from node.base.types import Digest, OrgId
 from node.engine.training.activities import ACTIVITIES
 from node.ledger.contracts.training import JobView
 
 LOSSES_KEPT_MAX = 200
+
+
+def result_warning(training_round: int, note: str) -> str:
+    """An algorithm's note on the result of a round, as a warning."""
+    return Message.warning("round-result", "Round {round}: {note}", round=training_round, note=note)
 
 
 class Report:
@@ -86,7 +91,7 @@ class Report:
     def on_result(self, training_round: int, notes: Sequence[str]) -> None:
         """Log the warnings about a round's result, and show the latest ones until the next job."""
         if notes:
-            self._result_notes = tuple(f"Round {training_round}: {note}" for note in notes)
+            self._result_notes = tuple(result_warning(training_round, note) for note in notes)
             self._log(" ".join(self._result_notes))
 
     def status(self, current: JobView | None, error: str, failing: dict[str, str], notes: list[str]) -> dict[str, Any]:

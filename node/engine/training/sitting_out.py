@@ -94,9 +94,21 @@ class InputChecker:
 
     async def _violation(self, step: Step, previous: RunningRound | None, own: OwnUpdate) -> str:
         """How the update violates `norm_max`, which may have changed since it was stored; empty if it complies."""
-        job, update, norm_max = step.job, own.encoded.update, self._services.egress.norm_max
-        if norm_max is None or job.study is not None:
+        norm_max = self._services.egress.norm_max
+        if norm_max is None or step.job.study is not None:
             return ""
+        norm = own.encoded.norm
+        if norm is None:
+            norm = await self._least_norm(step, previous, own)
+        if norm <= norm_max:
+            return ""
+        return (
+            f"Its stored update has a norm of {norm:.3g}, but egress.norm_max is {norm_max:g}. To send it anyway, "
+            "raise the limit in node.toml"
+        )
+
+    async def _least_norm(self, step: Step, previous: RunningRound | None, own: OwnUpdate) -> float:
+        job, update = step.job, own.encoded.update
         base, layout = await self._models.base(step, previous)
         unmasker = await self._secure.own_unmasker(step, update.seed) if job.aggregation.secure else None
         algorithm = self._services.algorithm(job)
@@ -105,13 +117,7 @@ class InputChecker:
             total = await asyncio.to_thread(
                 Total.of_one, layout, update, algorithm.weight(self._services.org), unmasker, allocator
             )
-            norm = await asyncio.to_thread(algorithm.least_norm, base.state, step.record, total, self._services.org)
-        if norm <= norm_max:
-            return ""
-        return (
-            f"Its stored update has a norm of {norm:.3g}, but egress.norm_max is {norm_max:g}. To send it anyway, "
-            "raise the limit in node.toml"
-        )
+            return await asyncio.to_thread(algorithm.least_norm, base.state, step.record, total, self._services.org)
 
 
 def input_status(org: OrgId, view: LedgerView, own: OwnInput | None) -> InputStatus:

@@ -89,10 +89,13 @@ class Trainer:
             outcome = await self._evaluate(step, previous)
         else:
             outcome = await self._update(step, previous)
-        if job.is_pooled:
+        if job.is_pooled or job.options.rotates:
             base, _ = await self._models.base(step, previous)
-            outcome = replace(outcome, selected=self._services.algorithm(job).selected(base.state))
-        # The journal's digest covers all that the commitment publishes besides the root.
+            algorithm = self._services.algorithm(job)
+            outcome = replace(
+                outcome, selected=algorithm.selected(base.state), discarded=algorithm.discarded(base.state)
+            )
+        # The journal's digest covers all that the commitment publishes besides the root and what its base determines.
         published = f"{outcome.peak_exponent} {outcome.clipped} {outcome.selected or outcome.metric}"
         await releases.release_commitment(job, number, outcome.root, published.encode())
         return outcome

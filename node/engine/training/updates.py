@@ -2,12 +2,14 @@
 
 After a marker byte, the file is a sequence of records, each with its length and encrypted on its own: a header, the
 update's leaves in pieces, and a trailer. So it is written while the update is encoded, and no second copy of the update
-is ever in memory. Earlier releases wrote no trailer, or encrypted the update whole.
+is ever in memory. A rotated update has a marker of its own, and one more record after the header.
+
+Earlier releases wrote no trailer, or encrypted the update whole.
 """
 
 import hashlib
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from io import BufferedReader
 from pathlib import Path
 
@@ -24,6 +26,7 @@ from node.engine.training.records import read_record, record
 from node.ledger.contracts.training import Aggregation, LeafHash
 
 _MARKER = b"\x03"
+_MARKER_ROTATED = b"\x04"
 _MARKER_WITHOUT_TRAILER = b"\x02"
 """Files that were encrypted whole begin with 0x01."""
 
@@ -78,6 +81,13 @@ class _Header:
 
 
 @dataclass(frozen=True, slots=True)
+class _Rotation:
+    levels: bytes
+    norm: str
+    """As from `float.hex`."""
+
+
+@dataclass(frozen=True, slots=True)
 class _ReleasedUpdate:
     training_round: int
     base: Digest
@@ -95,8 +105,12 @@ def write_update(
     finished: list[Encoded] = []
 
     def parts() -> Iterator[bytes]:
-        yield _MARKER
+        yield _MARKER_ROTATED if packer.layout.is_rotated else _MARKER
         yield from record(sealer.seal(path.name, encode(header)))
+        if packer.layout.is_rotated:
+            assert packer.norm is not None, "the values of a rotated update don't show its norm"
+            rotation = encode(_Rotation(packer.layout.levels, packer.norm.hex()))
+            yield from record(sealer.seal(_rotation_name(path.name, header), rotation))
         at = 0
         progress.restart(packer.layout.update_bytes(0, packer.layout.count))
         for piece in progress.counting(packer.blocks()):
@@ -123,21 +137,26 @@ def open_update(
     Raises `DecodeError`, `FileError` and `OSError`.
     """
     marker = file.peek(1)[:1]
-    if marker not in (_MARKER, _MARKER_WITHOUT_TRAILER):
+    if marker not in (_MARKER, _MARKER_ROTATED, _MARKER_WITHOUT_TRAILER):
         return _open_whole(sealer.open(name, file.read()), leaf)
     file.read(1)
     header = decode(_Header, sealer.open(name, read_record(file)))
     layout, figures, at = header.layout.layout(leaf_hash), header.figures, 0
+    norm = None
+    if marker == _MARKER_ROTATED:
+        rotation = decode(_Rotation, sealer.open(_rotation_name(name, header), read_record(file)))
+        layout = replace(layout, levels=rotation.levels)
+        norm = float.fromhex(rotation.norm)
     allocator = allocator_of(layout.length)
     packed = allocator(layout.update_bytes(0, layout.count))
     while at < len(packed):
         piece = sealer.open(_piece_name(name, header, at), read_record(file))
         packed[at : at + len(piece)] = piece
         at += len(piece)
-    if marker == _MARKER:
+    if marker != _MARKER_WITHOUT_TRAILER:
         figures = decode(_Figures, sealer.open(_piece_name(name, header, at), read_record(file)))
     update = CommittedUpdate(layout, packed, header.seed)
-    return OwnUpdate(header.base, header.exponent, Encoded(update, figures.peak_exponent, figures.clipped))
+    return OwnUpdate(header.base, header.exponent, Encoded(update, figures.peak_exponent, figures.clipped, norm))
 
 
 def _open_whole(content: bytes, leaf: int) -> OwnUpdate:
@@ -150,6 +169,10 @@ def _open_whole(content: bytes, leaf: int) -> OwnUpdate:
 
 def _id_of(seed: bytes) -> Digest:
     return Digest(hashlib.sha256(b"lepton/stored update" + seed).digest())
+
+
+def _rotation_name(name: str, header: _Header) -> str:
+    return f"{name} ({header.id.hex()}, rotation)"
 
 
 def _piece_name(name: str, header: _Header, at: int) -> str:

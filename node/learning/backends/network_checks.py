@@ -9,6 +9,7 @@ from typing import Any, Final
 import numpy as np
 
 from node.base.messages import Message
+from node.base.ml.normalization import BUFFER_SUFFIX
 from node.base.ml.ports import LearnerError
 from node.base.ml.precision import TensorPrecision, precision_notes, precision_report, range_warnings
 from node.learning.backends.interface import DryRun, LocalJob
@@ -34,7 +35,10 @@ from node.learning.training.local import train_rounds
 from node.learning.training.model import predict_each
 from node.learning.training.private_gradients import FailedRows
 from node.learning.training.validation import evaluate_network
+from node.ledger.contracts.training.leaves import LEAF_VALUES
 
+_ZEROS_MIN: Final = 4
+"""A large random tensor has one or two by chance."""
 _SUSPECT_ROWS_MIN: Final = 10
 _SUSPECT_SPAN_MIN: Final = 0.25
 """The logits of a barely trained model can lie between 0 and 1 too, but they are all alike."""
@@ -104,7 +108,24 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
         precision=precision,
         values_per_participant=max_growth(recipe),
         statistics=tuple(statistics),
+        with_zeros=_tensors_with_zeros(preprocessing, initial, parameters),
     )
+
+
+def _tensors_with_zeros(preprocessing: Preprocessing, initial: bytes, trained: bytes) -> tuple[str, ...]:
+    """The weight matrices that training has changed, but has left with exact zeros."""
+    before, after = np.frombuffer(initial, "<f4"), np.frombuffer(trained, "<f4")
+    names = []
+    stop = 0
+    for tensor in preprocessing.layout:
+        at = slice(stop, stop + tensor.length)
+        stop = at.stop
+        if len(tensor.shape) < 2 or tensor.length < LEAF_VALUES or tensor.name.endswith(BUFFER_SUFFIX):
+            continue
+        zeros = tensor.length - np.count_nonzero(after[at])
+        if zeros >= _ZEROS_MIN and not np.array_equal(before[at], after[at]):
+            names.append(tensor.name)
+    return tuple(names)
 
 
 def _severity(report: TensorPrecision) -> tuple[float, int]:

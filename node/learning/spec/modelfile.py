@@ -73,7 +73,7 @@ def model_header(
     """Return what precedes the parameters in a model file, exactly as safetensors writes it.
 
     The library would copy the model twice, and block all other threads meanwhile. `optimizer` is the SHA-256 of the
-    server optimizer's state, which is a separate file. `scales` has a byte for each tensor in a secure 16-bit job.
+    server optimizer's state, which is a separate file. `scales` are those of a secure job of 12 or 16 bits.
     `scores` is the SHA-256 of the pooled validation scores, which are a separate file too.
 
     Raises `LearnerError` unless `parameters` are finite and match the preprocessing's layout, or for trees, its recipe.

@@ -27,6 +27,8 @@ from node.learning.spec.recipe import canonical_json
 SCORES_BYTES_MAX: Final = 2 << 20
 SCORES_KEPT: Final = 200
 """The number of recent models whose scores stay in the record."""
+DISCARDED_KEPT: Final = 2
+"""A model is scored in one of the next two sums."""
 
 _Name = Annotated[str, StringConstraints(pattern=METRIC_NAME)]
 _Count = Annotated[int, Field(ge=0, lt=2**42)]
@@ -69,8 +71,10 @@ class PooledScores(StrictModel):
     """How many models have been compared since the selected one."""
     diverged: _Count | None = None
     """The round of the latest model that has diverged."""
+    discarded: tuple[_Count, ...] = Field(default=(), max_length=DISCARDED_KEPT)
+    """The latest rounds that have lost a part of their update to a wrapped sum. They don't use up patience."""
 
-    added = ("diverged",)
+    added = ("diverged", "discarded")
 
     @classmethod
     def parse(cls, file: bytes | None) -> Self:
@@ -96,6 +100,12 @@ class PooledScores(StrictModel):
 
     def with_scores(self, scores: ModelScores, selection: Selection, *, knows_divergence: bool = False) -> Self:
         """The record after one more model's scores. With `knows_divergence`, the model has not diverged."""
+        record = self._compared(scores, selection, knows_divergence=knows_divergence)
+        if scores.training_round in self.discarded:
+            return record.model_copy(update={"stale": min(record.stale, self.stale)})
+        return record
+
+    def _compared(self, scores: ModelScores, selection: Selection, *, knows_divergence: bool) -> Self:
         metric, best, last = selection.name, self.best, self.last
         has_metric, recent = metric in scores.means, self.recent
         if knows_divergence and recent and recent[-1].training_round == scores.training_round:
@@ -144,6 +154,10 @@ class PooledScores(StrictModel):
             return self
         unscored = ModelScores(training_round=training_round, members=self.best.members, means={}, examples={})
         return self._selecting(unscored)
+
+    def with_discarded(self, training_round: int) -> Self:
+        """The record after a round whose sum has wrapped."""
+        return self.model_copy(update={"discarded": (*self.discarded, training_round)[-DISCARDED_KEPT:]})
 
     def with_counts(self, members: Sequence[str], examples: Mapping[str, int], salt: str) -> Self:
         """The record with what the next round needs."""

@@ -314,18 +314,15 @@ def test_clipping_gets_one_warning_whose_remedy_works(write_script):
 
 
 @pytest.mark.tier("release")
-def test_a_round_that_outgrows_16_bits_is_a_warning(write_script, tmp_path):
-    inside = 'optimizer.param_groups[0]["lr"] = 0.03 if epoch == 10 else 1e-6'
-    (tmp_path / "train.py").write_text(SCRIPT.replace("INSIDE", inside).replace("8", "128"))
-    settings = {"aggregation.secure": True, "aggregation.bits": 16}
+def test_a_round_that_outgrows_its_narrow_range_is_a_warning(write_script, tmp_path):
+    inside = 'optimizer.param_groups[0]["lr"] = 0.01 if epoch == 2 else 1e-4'
+    (tmp_path / "train.py").write_text(SCRIPT.replace("INSIDE", inside).replace("8", "512"))
+    settings = {"aggregation.secure": True, "aggregation.bits": 12}
 
-    # The small steps before that round also drown in rounding errors.
-    with pytest.warns(UserWarning, match="16") as caught:
+    with pytest.warns(UserWarning, match="Round 3: The average update outgrew its 12-bit range"):
         lepton.simulate(
-            "train.py", ["north.pt", "south.pt", "north.pt"], arguments=[0], rounds=11, settings=settings, quiet=True
+            "train.py", ["north.pt", "south.pt", "north.pt"], arguments=[0], rounds=4, settings=settings, quiet=True
         )
-
-    assert any("Round 11: The average update outgrew the 16-bit range" in str(one.message) for one in caught)
 
 
 def test_only_files_in_the_outputs_block_a_simulation_and_before_its_draft(tmp_path):

@@ -14,7 +14,8 @@ import torch
 from torch import nn
 
 from node.app.authoring.drafts.flower import draft_flower
-from node.app.authoring.files.jobfile import JobFile
+from node.app.authoring.files.jobfile import JobFile, read_proposal
+from node.base.codec import decode
 from node.base.ml.ports import LearnerError
 from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.evaluation.dry_run import try_job
@@ -22,6 +23,7 @@ from node.learning.flower.app import FlowerError, imported
 from node.learning.flower.arrays import ArrayModule
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.batchnorm import measured_progress
+from node.ledger.contracts.training.options import ProposeJob, parse_options
 from tests.tools.variants import in_release
 from tests.unit.learning.worker.test_seeds import first_rounds
 
@@ -298,9 +300,10 @@ def test_a_changed_integer_array_is_rejected():
         model.assign({"weight": np.ones(2), "counts": np.ones(2, np.int64)})
 
 
-def test_a_large_model_is_drafted_with_16_bits_and_the_default_max_update(draft):
-    file = draft("FedAvg().start(grid, ArrayRecord([np.zeros(2_500_001, np.float32)]))", chooses_bits=True)
+def test_a_large_model_is_proposed_with_12_bits_and_the_default_max_update(draft):
+    file = draft("FedAvg().start(grid, ArrayRecord([np.zeros(2_500_001, np.float32)]))")
 
-    aggregation = check_proposal(file).aggregation
-    assert (aggregation.bits, aggregation.max_update_billionths) == (16, 4e9)
-    assert "published" in file.read_text()
+    _, payload = read_proposal(file, count=4, protocol=7).call(7)
+
+    options = parse_options(decode(ProposeJob, payload).named, 7)
+    assert (options.rotates, options.aggregation.bits, options.aggregation.max_update_billionths) == (True, 12, 4e9)

@@ -99,6 +99,20 @@ class Shares:
         return [group for group in groups if all(is_known(org, org) for org in group)]
 
 
+def _rounding_bound(world: TrainingWorld, number: int, earlier: list[np.ndarray]) -> float:
+    """Six standard deviations of the noise in a round's rotated leaves, whose range follows the earlier means."""
+    job = world.job
+
+    def present(training_round: int) -> float:
+        return float(sum(map(job.effective_weight, world.record(training_round).candidates)))
+
+    everyone = float(sum(map(job.effective_weight, job.terms.participants)))
+    # A level is rounded up by at most 9%, and a leaf's RMS can exceed the model's by as much.
+    expected = 1.2 * max(np.sqrt(np.mean(change**2)) for change in earlier) * everyone / present(number)
+    unit = 2 * 128 * expected / 2**job.aggregation.bits
+    return float(6 * unit * math.sqrt(len(world.record(number).candidates) / 12))
+
+
 def check_models(world: TrainingWorld, files: dict[OrgId, bytes]) -> None:
     """All members have the same model, and it is what the job's rule gives in floating point."""
     require(len(set(files.values())) == 1, "the members ended with different models")
@@ -117,9 +131,10 @@ def check_models(world: TrainingWorld, files: dict[OrgId, bytes]) -> None:
             changes.append(
                 np.average(updates, axis=0, weights=[float(job.effective_weight(org)) for org in record.candidates])
             )
-        # Each masked 16-bit update adds its own rounding error to the sum.
-        bits = 19 if job.aggregation.bits != 16 else 13 - math.log2(len(job.weights) if job.aggregation.secure else 1)
-        tolerance += 2.0 ** (record.exponent - bits)
+        is_plain_16 = job.aggregation.bits == 16 and not job.aggregation.secure
+        tolerance += 2.0 ** (record.exponent - (13 if is_plain_16 else 19))
+        if job.options.rotates and number > 1:
+            tolerance += _rounding_bound(world, number, changes[:-1])
     term = job.options.server_optimizer
     expected = sum(changes if term is None else server_steps(term.name, term.values, changes))
     _, file = next(iter(files.items()))

@@ -63,7 +63,7 @@ class Scenario:
 
     @property
     def length(self) -> int:
-        """Only full leaves have 16 bits, and each participant gets at least one leaf."""
+        """Only full leaves are narrow, and each participant gets at least one leaf."""
         return 60 + (LEAF_VALUES * self.count if self.aggregation.is_narrow else 0)
 
     @property
@@ -100,7 +100,7 @@ def draw(seed: int) -> Scenario:
         )
     optimizer = rng.choice((None, None, *OPTIMIZERS))
     if kind != "private" and rng.random() < 0.4:
-        aggregation = replace(aggregation, bits=16)
+        aggregation = replace(aggregation, bits=rng.choice((12, 12, 16)) if aggregation.secure else 16)
     return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), byzantine, latency_s, optimizer=optimizer)
 
 

@@ -53,6 +53,16 @@ def test_an_ordinary_review_is_short_and_has_no_warning(review_of, work):
     assert review.warnings == ()
 
 
+def test_a_rotated_job_says_that_unchanged_values_get_noise():
+    job = JOB | {"aggregation": JOB["aggregation"] | {"bits": 12}, "rotates": True}
+
+    (warning,) = job_review(job, DATA).warnings
+
+    assert "With 12-bit updates" in warning
+    assert "pruned weights and padding rows may not stay exactly zero" in warning
+    assert "is discarded" in warning
+
+
 def test_a_secure_job_says_what_16_bits_disclose():
     (warning,) = job_review(JOB | {"aggregation": JOB["aggregation"] | {"bits": 16}}, DATA).warnings
 

@@ -14,7 +14,6 @@ from node.app.authoring.drafts.flower_config import flatten, read_node_config, w
 from node.app.authoring.drafts.flower_requirements import advice_for_missing, requirements_for
 from node.app.authoring.drafts.pooled import pooled_lines
 from node.app.authoring.drafts.program import DEADLINE_LINE, DraftFiles, comment, to_toml
-from node.app.authoring.drafts.sixteen_bits import SixteenBits, suits_sixteen_bits
 from node.base.config_files import parse_toml, read_config_text
 from node.base.environment import child_environment
 from node.base.extras import install_extra
@@ -72,13 +71,11 @@ def draft_flower(
     node_config: Sequence[str] = (),
     force: bool = False,
     protocol: int | None = None,
-    chooses_bits: bool = False,
 ) -> FlowerDraft:
     """Write the job file `out`, and its program and initial arrays next to it. Runs the app's code without a sandbox.
 
     `data` is needed only if the initial arrays come from a client, and `members` only for FedTrimmedAvg. The
-    configs are in Flower's syntax. For `files` and `force`, see `DraftFiles.plan`. `chooses_bits` gives a large
-    model 16-bit updates. Raises `ExplainedError`, `OSError`.
+    configs are in Flower's syntax. For `files` and `force`, see `DraftFiles.plan`. Raises `ExplainedError`, `OSError`.
     """
     app, paths = app.resolve(), DraftFiles.plan(out, files=files, data=data, force=force)
     project, request = read_project(app)
@@ -98,10 +95,6 @@ def draft_flower(
         server = _read_server(request, Path(scratch, "request.json"), dependencies)
         aggregation, differences = aggregation_of(server["strategy"], server["momentum"], server["beta"], members)
         aggregation |= server["optimizer"]
-        may_narrow = chooses_bits and "secure" in aggregation
-        if may_narrow and suits_sixteen_bits(Path(request["arrays"]).read_bytes(), protocol):
-            aggregation |= SixteenBits().settings
-            differences = [SixteenBits().note]
         trimming = {"trimming": (server["beta"], aggregation["max_byzantine"])} if server["beta"] else {}
         # Earlier releases reject settings that they don't know.
         settings = {key: value for key, value in server["settings"].items() if value or key != "node_config"}

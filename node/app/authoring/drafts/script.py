@@ -4,7 +4,7 @@ import os
 import re
 import sys
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -21,7 +21,6 @@ from node.app.authoring.drafts.script_sources import (
     script_sources,
 )
 from node.app.authoring.drafts.script_sums import Trace, buffers_from_sums, sums_lines, sums_notes, without_buffers
-from node.app.authoring.drafts.sixteen_bits import SixteenBits, suits_sixteen_bits, try_round
 from node.app.authoring.drafts.variables import variable_notes
 from node.app.text.units import counted
 from node.base.messages import Message
@@ -93,7 +92,6 @@ class _Run:
     """The files of the modules that it imported."""
     read: set[Path]
     trace: Trace
-    sixteen_bits: SixteenBits | None
     needs_torchrun: bool = False
 
 
@@ -126,7 +124,6 @@ def draft_script(
     environment: Environment | None = None,
     protocol: int | None = None,
     epsilon: float | None = None,
-    chooses_bits: bool = False,
 ) -> ScriptDraft:
     """Write the job file `out`, and its program and initial model next to it. Raises `ExplainedError`, `OSError`.
 
@@ -134,12 +131,7 @@ def draft_script(
     job without an evident metric selects no best model, instead of asking the user to name one. `sites` are all the
     data paths as the user wrote them, if `data` is not the only one. `environment` is where the script runs.
     `protocol` is the network's version, if it is known. With `epsilon`, the job is differentially private.
-    Otherwise, `chooses_bits` gives a large model 16-bit updates, for which the script also trains one round.
     """
-
-    def needs_trial(initial: bytes) -> bool:
-        return chooses_bits and epsilon is None and suits_sixteen_bits(initial, protocol)
-
     if script.suffix != ".py" or not script.is_file():
         raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
     draft = DraftFiles.plan(out, files=[path for path in files if not has_code(path)], data=data, force=force)
@@ -152,9 +144,7 @@ def draft_script(
     variables = {} if protocol is None or protocol >= UNWRAPPED_SINCE else {WRAPPED_VARIABLE: ALWAYS_WRAPPED}
     with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
         try:
-            run = _run_as_needed(
-                script, words, data, {**code, **draft.extra}, Path(scratch), interpreter, variables, needs_trial
-            )
+            run = _run_as_needed(script, words, data, {**code, **draft.extra}, Path(scratch), interpreter, variables)
         except ScriptError as error:
             raise ScriptError("\n".join([str(error), *doubts])) from error
         require_same_privacy(is_job_private=epsilon is not None, is_script_private=run.facts.is_private)
@@ -229,13 +219,11 @@ def _header_lines(script: Path, draft: DraftFiles, notes: Sequence[str]) -> list
 
 
 def _terms_lines(title: str, purpose: str, run: _Run, protocol: int | None) -> list[str]:
-    encoding = {} if run.sixteen_bits is None else run.sixteen_bits.settings
     return [
         f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {run.facts.default}",
         DEADLINE_LINE,
         *pooled_lines([] if run.facts.is_private else list(run.metrics), protocol),
         '\n[aggregation]\nsecure = "auto"',
-        *(f"{name} = {to_toml(value)}" for name, value in encoding.items()),
     ]
 
 
@@ -247,7 +235,6 @@ def _run_as_needed(
     scratch: Path,
     interpreter: Interpreter | None,
     variables: Mapping[str, str],
-    needs_trial: Callable[[bytes], bool],
 ) -> _Run:
     """Prefer plain Python: under torchrun, many scripts ask for NCCL, which needs a GPU."""
 
@@ -255,12 +242,12 @@ def _run_as_needed(
         print("lepton: the script uses torch.distributed, so it is tried again as under torchrun", file=sys.stderr)
         (folder := scratch / "torchrun").mkdir()
         run = _run_to_loop(
-            script, words, data, files, folder, interpreter, {**variables, **torchrun.rank_variables(0, 1)}, needs_trial
+            script, words, data, files, folder, interpreter, {**variables, **torchrun.rank_variables(0, 1)}
         )
         return replace(run, needs_torchrun=True)
 
     try:
-        run = _run_to_loop(script, words, data, files, scratch, interpreter, variables, needs_trial)
+        run = _run_to_loop(script, words, data, files, scratch, interpreter, variables)
     except ScriptError as plain:
         if not torchrun.uses_process_group(script_sources(script, ()).values()):
             raise
@@ -284,7 +271,6 @@ def _run_to_loop(
     scratch: Path,
     interpreter: Interpreter | None,
     added: Mapping[str, str],
-    needs_trial: Callable[[bytes], bool],
 ) -> _Run:
     environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
     environment |= added
@@ -308,18 +294,13 @@ def _run_to_loop(
         if process.introduction.is_private:
             process.call({"do": "check-private"})
         _, (read,) = process.call({"do": "read-files"})
-        sixteen_bits = None
-        if not process.introduction.is_private and needs_trial(initial):
-            sixteen_bits = try_round(process, initial)
     finally:
         process.stop()
     loaded = [Path(file) for file in os.fsdecode(modules).split("\n")]
     opened = {Path(os.path.realpath(file)) for file in os.fsdecode(read).split("\0") if file}
     layout = replace(process.introduction.layout, same=trace.same)
     layout, initial = without_buffers(layout, initial, buffers_from_sums(trace, start, scratch))
-    return _Run(
-        replace(process.introduction, layout=layout), initial, metrics_in(reply), loaded, opened, trace, sixteen_bits
-    )
+    return _Run(replace(process.introduction, layout=layout), initial, metrics_in(reply), loaded, opened, trace)
 
 
 def portable_arguments(
@@ -401,7 +382,6 @@ def _run_notes(run: _Run, copy: _Copy, metric_note: str) -> list[str]:
     result_notes = PRIVATE_NOTES if run.facts.is_private else (metric_note, *_publishing_notes(run.facts))
     return [
         *_model_notes(run.facts),
-        *([] if run.sixteen_bits is None else [run.sixteen_bits.note]),
         *result_notes,
         *_file_notes(copy.configs, copy.unsent),
         *sums_notes(run.trace, run.facts.layout.from_sums),

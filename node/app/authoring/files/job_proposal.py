@@ -25,10 +25,11 @@ from node.ledger.contracts.training import (
     aggregation_terms,
     named_terms,
 )
-from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, SIXTEEN_BITS_SINCE
+from node.ledger.contracts.training.aggregation import ROTATION_SINCE, SERVER_OPTIMIZER_SINCE, SIXTEEN_BITS_SINCE
 from node.ledger.contracts.training.exact import exact_options
 from node.ledger.contracts.training.exact_types import CHAINED_SINCE, EXACT_SINCE
 from node.ledger.contracts.training.options import RATIOS_SINCE
+from node.ledger.protocol import LATEST
 
 _LEGACY_TERMS: Final = ("aggregation", "holds_out", "leaf_values_max", "patience", "privacy_cost", "start_with")
 """The terms that the methods before `propose-job` can carry."""
@@ -47,11 +48,19 @@ class JobProposal:
     """`call` sets those that follow from the recipe, and the size and hash of the leaves."""
     notes: tuple[str, ...] = ()
     """Explanations for the proposer, such as how `secure = "auto"` was resolved."""
+    large_model_bits: int | None = None
+    """The width that replaces the aggregation's if the model is large. A program's size is known only later."""
 
     @property
     def aggregation(self) -> Aggregation:
         """The aggregation terms."""
         return self.options.aggregation
+
+    def bits_for(self, values: int, protocol: int = LATEST) -> int:
+        """The width of the job's updates, if its model has this many values."""
+        if self.large_model_bits is not None and values > tables.FULL_WIDTH_VALUES_MAX and protocol >= ROTATION_SINCE:
+            return self.large_model_bits
+        return self.aggregation.bits
 
     def call(self, protocol: int, *, may_chain: bool = True) -> tuple[str, bytes]:
         """The method and payload for a network at this protocol version. Raises `JobFileError`, `LearnerError`.
@@ -61,8 +70,10 @@ class JobProposal:
         # Imported lazily: it loads NumPy.
         from node.learning.spec.preprocessing import declared_length
 
-        recipe, aggregation = JobSpec.parse(self.terms.recipe).recipe, self.aggregation
-        require_size(declared_length(recipe), protocol)
+        recipe = JobSpec.parse(self.terms.recipe).recipe
+        values = declared_length(recipe)
+        require_size(values, protocol)
+        aggregation = replace(self.aggregation, bits=self.bits_for(values, protocol))
         if problem := form_of(recipe.family).why_too_new(recipe, protocol):
             raise JobFileError(problem)
         if refusal := why_not_proposed(self.options.about, protocol):
@@ -71,6 +82,8 @@ class JobProposal:
             raise JobFileError("a server optimizer needs protocol version 4; to adopt it, run: lepton network upgrade")
         if aggregation.bits == 16 and protocol < SIXTEEN_BITS_SINCE:
             raise JobFileError("bits = 16 needs protocol version 4; to adopt it, run: lepton network upgrade")
+        if aggregation.bits == 12 and protocol < ROTATION_SINCE:
+            raise JobFileError("bits = 12 needs protocol version 7; to adopt it, run: lepton network upgrade")
         if recipe.family.is_exact:
             if protocol < EXACT_SINCE:
                 problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"
@@ -96,6 +109,7 @@ class JobProposal:
             privacy_cost=None if recipe.privacy is None else recipe.privacy.cost,
             privacy_unit=recipe.privacy_unit,
             sums_ratios=bool(self.options.pooled_metrics) and protocol >= RATIOS_SINCE,
+            rotates=aggregation.has_scales and protocol >= ROTATION_SINCE,
         )
         named = named_terms(options)
         if protocol >= PROPOSE_JOB_SINCE:

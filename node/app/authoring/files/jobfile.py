@@ -291,7 +291,8 @@ class JobFile(StrictModel):
             refusal = why_not_early_start(EarlyStartTerms(aggregation_terms(terms, options), self.start_with), count)
         if refusal is not None:
             raise JobFileError(f"{file}: {refusal.reason}")
-        return JobProposal(terms, options, (*notes, *filter(None, (reason, pooling))))
+        large_model_bits = self.aggregation.large_model_bits(count) if secure and cost is None else None
+        return JobProposal(terms, options, (*notes, *filter(None, (reason, pooling))), large_model_bits)
 
     def check(self, file: Path) -> JobProposal:
         """The proposal to a network whose size suits the job. Raises `JobFileError` if there is no such network.

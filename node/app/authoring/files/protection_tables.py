@@ -25,6 +25,10 @@ AUTO_PARTICIPANTS_MIN: Final = 4
 """With fewer participants, a secure job could not tolerate a dropout."""
 MAX_UPDATE: Final = 4.0
 """The default for `max_update`."""
+FULL_WIDTH_VALUES_MAX: Final = 2_500_000
+"""10 MB in float32. A secure job with a larger model defaults to narrow updates."""
+TWELVE_BITS_PARTICIPANTS_MAX: Final = 16
+"""Each participant adds rounding noise. At 12 bits, these add 7% of the average update."""
 UPGRADE: Final = "needs protocol version 2; to adopt it, run: lepton network upgrade"
 
 WEIGHT_CAPS_PERMILLE: Final = {"capped": 1_500, "rows": WEIGHT_CAP_PERMILLE_MAX, "equal": 1_000}
@@ -50,17 +54,18 @@ class AggregationTable(StrictModel):
 
     Needs 3f + 1 participants and a `minimum` of 2f + 1.
     """
-    bits: Literal[8, 16] | None = None
-    """The width of a value in updates and sums, except for buffers and very small models. Default: full precision.
+    bits: Literal[8, 12, 16, 32] | None = None
+    """The width of a value in updates and sums, except for buffers and small tensors. 32 is full precision.
 
-    16 halves a secure job's traffic. It needs protocol version 4, and excludes `[privacy]`. 8 excludes `secure`.
+    From protocol version 7, a secure job of more than 2.5 million values that is not private defaults to 12, or to 16
+    above 16 participants. Other jobs default to 32. 8 excludes `secure`, 12 needs it, and both 12 and 16 exclude
+    `[privacy]`.
     """
     max_update: float | None = Field(default=None, ge=1e-6, le=1e6)
     """In secure and private jobs, the largest change of one value in a round. Default: 4.
 
-    Larger changes are clipped. The step size is 2⁻²¹ of the smallest power of two that is at least this large. With
-    `bits = 16`, it starts at about 2⁻¹⁵ of that, and halves in each round while changes are small. In other jobs,
-    a value above 4 widens the first round's range, and later ranges follow the updates.
+    Larger changes are clipped. The step size is 2⁻²¹ of the smallest power of two that is at least this large. In other
+    jobs, a value above 4 widens the first round's range, and later ranges follow the updates.
     """
     momentum: float = Field(default=0.0, ge=0, le=0.999999)
     """Server momentum (FedAvgM): adds this share of the previous round's change to the new model, except for
@@ -98,8 +103,8 @@ class AggregationTable(StrictModel):
     @field_validator("bits", mode="before")
     @classmethod
     def _check_bits(cls, value: object) -> object:
-        if type(value) is not int or value not in (8, 16):
-            raise ValueError("must be 8 or 16; omit it for full precision")
+        if type(value) is not int or value not in (8, 12, 16, 32):
+            raise ValueError("must be 8, 12 or 16, or 32 for full precision")
         return value
 
     @model_validator(mode="after")
@@ -163,6 +168,12 @@ class AggregationTable(StrictModel):
         if self.rule != "fedavg":
             return f'rule = "{self.rule}"'
         return "bits = 8" if self.bits == 8 else ""
+
+    def large_model_bits(self, count: int) -> int | None:
+        """The default width of a large model in a secure job of `count` participants; None if `bits` is set."""
+        if self.bits is not None:
+            return None
+        return 12 if count <= TWELVE_BITS_PARTICIPANTS_MAX else 16
 
     def resolve_secure(self, count: int, minimum: int | None, *, supported: bool) -> tuple[bool, str]:
         """Decide whether a job of `count` participants is secure. For "auto", also return the reason.

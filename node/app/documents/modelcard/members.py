@@ -23,6 +23,7 @@ from node.base.ml.selection import selection_of
 from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.audit.job_record import DataUse, JobRecord
 from node.ledger.contracts.training import TrainingRound
+from node.ledger.contracts.training.model_selection import discarded_before
 
 METRIC_TITLES: Final = {
     "auc": "AUC",
@@ -218,15 +219,18 @@ def _incidents(record: JobRecord) -> Iterator[tuple[str, str, str]]:
         yield false.org, tag("b", "Misbehaviour"), f"Signed a false sum in round {false.training_round}"
     rounds: dict[tuple[str, OrgId, str], list[int]] = defaultdict(list)
     for each in record.rounds:
-        for incident in _incidents_in(each):
+        for incident in _incidents_in(each, is_secure=record.protection.aggregation.secure):
             rounds[incident].append(each.training_round)
+        if record.protection.aggregation.secure and (discarded := discarded_before(each)):
+            text = f"The average update outgrew its range, so {discarded:,} values were discarded"
+            yield "All", "Notice", f"{text} in round {each.training_round - 1}"
     for (kind, org, text), numbers in sorted(rounds.items()):
         yield org, tag("b", kind) if kind == "Misbehaviour" else kind, f"{text} in {rounds_text(numbers)}"
     for left in record.job.left_out:
         yield left.org, "Left or excluded", join("Recorded reason: “", quoted(left.why), "”")
 
 
-def _incidents_in(record: TrainingRound) -> Iterator[tuple[str, OrgId, str]]:
+def _incidents_in(record: TrainingRound, *, is_secure: bool) -> Iterator[tuple[str, OrgId, str]]:
     for conflict in record.conflicts:
         yield "Misbehaviour", conflict.org, "Reported two different models"
     reports = [(have.org, have.model) for have in record.haves] + [(each.org, each.model) for each in record.prepared]
@@ -237,7 +241,7 @@ def _incidents_in(record: TrainingRound) -> Iterator[tuple[str, OrgId, str]]:
     for org in record.dropped:
         yield "Absence", org, "Dropped out or was late"
     for commitment in record.commitments:
-        if commitment.clipped:
+        if commitment.clipped and not is_secure:
             yield "Notice", commitment.org, "Clipped update values that exceeded the scale"
 
 

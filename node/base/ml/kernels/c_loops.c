@@ -23,15 +23,22 @@
 #define LOOP static
 #endif
 
+/* Inlining gives a helper the instruction set of its loop. */
+#define INLINE static inline __attribute__((always_inline))
+
 #ifdef __clang__
+#define INDEPENDENT _Pragma("clang loop vectorize(assume_safety)")
 #define SHUFFLE(vector, ...) __builtin_shufflevector(vector, vector, __VA_ARGS__)
 #else
+#define INDEPENDENT _Pragma("GCC ivdep")
 #define SHUFFLE(vector, ...) __builtin_shuffle(vector, (bytes16){__VA_ARGS__})
 #endif
 
 /* Arrays may be views of messages or files, at any offset. */
 #define UNALIGNED __attribute__((aligned(1), may_alias))
 typedef float f32 UNALIGNED;
+typedef double f64 UNALIGNED;
+typedef uint16_t u16 UNALIGNED;
 typedef int16_t i16 UNALIGNED;
 typedef int32_t i32 UNALIGNED;
 typedef int64_t i64 UNALIGNED;
@@ -45,7 +52,6 @@ typedef struct { int32_t changed, small, large; float peak; } Changes;
 #define LARGER(a, b) ((a) > (b) ? (a) : (b))
 #define SMALLER(a, b) ((a) < (b) ? (a) : (b))
 #define EXPONENT_BITS 0x7f800000
-#define NOISE_VALUES 65536
 #define SPARE_BITS 10 /* of an int32 with a 22-bit value */
 
 /* These integers are ordered like the magnitudes, with NaN last. Unlike that of floats, their maximum is vectorized. */
@@ -145,12 +151,88 @@ LOOP int apply_mean(const f32 *base, const i32 *sums, double divisor, f32 *restr
     return peak < EXPONENT_BITS;
 }
 
-/* The table and the words are aligned, so that the compiler can vectorize the look-ups. */
-LOOP void narrow(const i32 *steps, const int32_t *table, int shift, int32_t *restrict words, Py_ssize_t size) {
+/* Defines the unnormalized Hadamard transform of a power of two from 16 on. Two stages share each pass. */
+#define HADAMARD(name, type) \
+    INLINE void name##_stages(type *x, Py_ssize_t size, Py_ssize_t half) { \
+        for (type *first = x; first < x + size; first += 4 * half) { \
+            type *second = first + half, *third = second + half, *fourth = third + half; \
+            INDEPENDENT for (Py_ssize_t i = 0; i < half; i++) { \
+                type a = first[i] + second[i], b = first[i] - second[i]; \
+                type c = third[i] + fourth[i], d = third[i] - fourth[i]; \
+                first[i] = a + c, second[i] = b + d, third[i] = a - c, fourth[i] = b - d; \
+            } \
+        } \
+    } \
+    INLINE void name(type *x, Py_ssize_t size) { \
+        /* With constants, the compiler can vectorize these short passes. */ \
+        name##_stages(x, size, 1); \
+        name##_stages(x, size, 4); \
+        Py_ssize_t half = 16; \
+        for (; 4 * half <= size; half *= 4) { \
+            name##_stages(x, size, half); \
+        } \
+        if (half < size) { \
+            INDEPENDENT for (Py_ssize_t i = 0; i < half; i++) { \
+                type a = x[i] + x[i + half], b = x[i] - x[i + half]; \
+                x[i] = a, x[i + half] = b; \
+            } \
+        } \
+    }
+HADAMARD(hadamard_integers, int64_t)
+HADAMARD(hadamard_doubles, double)
+
+/* One row. `x` is scratch space. Returns the checksum. */
+LOOP int64_t rotate(
+    const i32 *values, const i32 *masks, const int8_t *signs, const i64 *factors, int32_t mantissa, int32_t exponent,
+    int bits, u16 *restrict tops, int64_t *restrict x, Py_ssize_t size
+) {
     for (Py_ssize_t i = 0; i < size; i++) {
-        int32_t noise = table[(words[i] >> 16) & (NOISE_VALUES - 1)] & -(steps[i] != 0);
-        int32_t rounding = words[i] & ((1 << shift) - 1);
-        words[i] = (steps[i] + noise + rounding) >> shift;
+        x[i] = (int64_t)values[i] * (signs[i] * mantissa);
+    }
+    hadamard_integers(x, size);
+    /* AVX2 has no signed shift of 64 bits, so a bias makes the values positive. */
+    const uint64_t bias = (uint64_t)1 << 62;
+    const int right = LARGER(-exponent, 0) & 63, left = LARGER(exponent, 0) & 63;
+    const uint64_t half = (uint64_t)1 << right >> 1;
+    const uint32_t unit = (uint32_t)1 << (32 - bits);
+    uint64_t checksum = 0;
+    for (Py_ssize_t i = 0; i < size; i++) {
+        uint64_t scaled = (((x[i] + bias + half) >> right) - (bias >> right)) << left;
+        uint32_t word = (uint32_t)scaled + masks[i];
+        uint32_t rounded = (word + unit / 2) & -unit;
+        tops[i] = rounded >> 16;
+        checksum += (scaled + (int32_t)(rounded - word)) * factors[i];
+    }
+    return checksum;
+}
+
+/* One row. `x` is scratch space. */
+LOOP void unrotate(
+    const i32 *values, const int8_t *signs, double scale, double low, double high, i32 *restrict out,
+    double *restrict x, Py_ssize_t size
+) {
+    for (Py_ssize_t i = 0; i < size; i++) {
+        x[i] = values[i];
+    }
+    hadamard_doubles(x, size);
+    for (Py_ssize_t i = 0; i < size; i++) {
+        double scaled = x[i] * scale;
+        scaled = LARGER(scaled, low);
+        scaled = SMALLER(scaled, high);
+        out[i] = nearest(scaled) * signs[i];
+    }
+}
+
+LOOP void sum_squares(const i32 *values, i64 *restrict out, Py_ssize_t rows, Py_ssize_t width) {
+    for (Py_ssize_t row = 0; row < rows; row++, values += width) {
+        uint64_t high = 0, low = 0;
+        for (Py_ssize_t i = 0; i < width; i++) {
+            uint64_t square = (int64_t)values[i] * values[i];
+            high += square >> 32;
+            low += square & UINT32_MAX;
+        }
+        out[2 * row] = high;
+        out[2 * row + 1] = low;
     }
 }
 
@@ -170,6 +252,14 @@ LOOP void checksums(const i32 *values, const i64 *factors, i64 *restrict out, Py
 #define PARSE(...) if (!PyArg_ParseTuple(arguments, __VA_ARGS__)) return NULL
 #define REQUIRE(condition) if (!(condition)) return PyErr_Format(PyExc_ValueError, "expected %s", #condition)
 #define WITHOUT_GIL(statement) Py_BEGIN_ALLOW_THREADS statement; Py_END_ALLOW_THREADS
+#define IS_ROTATABLE(width) ((width) >= 16 && (width) <= 16384 && ((width) & ((width) - 1)) == 0)
+#define HAS_ROWS(values, rows, width) (values.len / 4 / (width) == (rows) && values.len == 4 * (rows) * (width))
+
+/* Room for a row of 64-bit values, which some platforms' threads don't have on their stack. */
+static void release_scratch(void **scratch) { PyMem_Free(*scratch); }
+#define SCRATCH(name, width) \
+    void *name __attribute__((cleanup(release_scratch))) = PyMem_Malloc(8 * (width)); \
+    if (name == NULL) return PyErr_NoMemory()
 
 static PyObject *call_quantize(PyObject *module, PyObject *arguments) {
     BUFFER(base); BUFFER(new); BUFFER(out);
@@ -235,13 +325,52 @@ static PyObject *call_apply_mean(PyObject *module, PyObject *arguments) {
     return PyBool_FromLong(is_finite);
 }
 
-static PyObject *call_narrow(PyObject *module, PyObject *arguments) {
-    BUFFER(steps); BUFFER(table); BUFFER(words);
-    int shift;
-    PARSE("y*y*iw*", &steps, &table, &shift, &words);
-    REQUIRE(steps.len == words.len && table.len == 4 * NOISE_VALUES && shift >= 0 && shift < 31);
-    REQUIRE((uintptr_t)table.buf % 4 == 0 && (uintptr_t)words.buf % 4 == 0);
-    WITHOUT_GIL(narrow(steps.buf, table.buf, shift, words.buf, words.len / 4));
+static PyObject *call_rotate(PyObject *module, PyObject *arguments) {
+    BUFFER(values); BUFFER(masks); BUFFER(signs); BUFFER(factors); BUFFER(mantissas); BUFFER(exponents);
+    BUFFER(tops); BUFFER(sent);
+    int bits;
+    PARSE("y*y*y*y*y*y*iw*w*", &values, &masks, &signs, &factors, &mantissas, &exponents, &bits, &tops, &sent);
+    Py_ssize_t rows = sent.len / 8;
+    Py_ssize_t width = signs.len;
+    REQUIRE(IS_ROTATABLE(width) && HAS_ROWS(values, rows, width) && bits >= 1 && bits <= 16);
+    REQUIRE(masks.len == values.len && tops.len == values.len / 2 && factors.len == 8 * width);
+    REQUIRE(mantissas.len == 4 * rows && exponents.len == 4 * rows);
+    SCRATCH(x, width);
+    Py_BEGIN_ALLOW_THREADS
+    for (Py_ssize_t row = 0, at = 0; row < rows; row++, at += width) {
+        int32_t mantissa = ((i32 *)mantissas.buf)[row], exponent = ((i32 *)exponents.buf)[row];
+        ((i64 *)sent.buf)[row] = rotate(
+            (i32 *)values.buf + at, (i32 *)masks.buf + at, signs.buf, factors.buf, mantissa, exponent, bits,
+            (u16 *)tops.buf + at, x, width
+        );
+    }
+    Py_END_ALLOW_THREADS
+    Py_RETURN_NONE;
+}
+
+static PyObject *call_unrotate(PyObject *module, PyObject *arguments) {
+    BUFFER(values); BUFFER(signs); BUFFER(scales); BUFFER(out);
+    double limit;
+    PARSE("y*y*y*dw*", &values, &signs, &scales, &limit, &out);
+    Py_ssize_t rows = scales.len / 8;
+    Py_ssize_t width = signs.len;
+    REQUIRE(IS_ROTATABLE(width) && HAS_ROWS(values, rows, width) && out.len == values.len);
+    SCRATCH(x, width);
+    Py_BEGIN_ALLOW_THREADS
+    for (Py_ssize_t row = 0, at = 0; row < rows; row++, at += width) {
+        double scale = ((f64 *)scales.buf)[row];
+        unrotate((i32 *)values.buf + at, signs.buf, scale, -limit, limit, (i32 *)out.buf + at, x, width);
+    }
+    Py_END_ALLOW_THREADS
+    Py_RETURN_NONE;
+}
+
+static PyObject *call_sum_squares(PyObject *module, PyObject *arguments) {
+    BUFFER(values); BUFFER(out);
+    PARSE("y*w*", &values, &out);
+    Py_ssize_t rows = out.len / 16;
+    REQUIRE(rows > 0 && values.len % (4 * rows) == 0);
+    WITHOUT_GIL(sum_squares(values.buf, out.buf, rows, values.len / 4 / rows));
     Py_RETURN_NONE;
 }
 
@@ -250,7 +379,7 @@ static PyObject *call_checksums(PyObject *module, PyObject *arguments) {
     PARSE("y*y*w*", &values, &factors, &out);
     Py_ssize_t rows = out.len / 8;
     Py_ssize_t width = factors.len / 8;
-    REQUIRE(width > 0 && values.len / 4 / width == rows && values.len == 4 * rows * width);
+    REQUIRE(width > 0 && HAS_ROWS(values, rows, width));
     WITHOUT_GIL(checksums(values.buf, factors.buf, out.buf, rows, width));
     Py_RETURN_NONE;
 }
@@ -258,7 +387,8 @@ static PyObject *call_checksums(PyObject *module, PyObject *arguments) {
 #define METHOD(name) {#name, call_##name, METH_VARARGS, NULL}
 static PyMethodDef methods[] = {
     METHOD(quantize), METHOD(dither), METHOD(measure), METHOD(pack24),
-    METHOD(add24), METHOD(apply_mean), METHOD(narrow), METHOD(checksums),
+    METHOD(add24), METHOD(apply_mean), METHOD(checksums),
+    METHOD(rotate), METHOD(unrotate), METHOD(sum_squares),
     {NULL},
 };
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "c_loops", .m_methods = methods};

@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.base.ml.kernels import numpy_loops
-from node.base.ml.kernels.numpy_loops import NOISE_VALUES, Float32s, Int32s
+from node.base.ml.kernels.numpy_loops import Float32s, Int32s
 from node.base.ml.kernels.selection import SELECTED
 
 T = TypeVar("T", bound=np.generic)
@@ -22,6 +22,9 @@ _INT32_MAX: Final = (1 << 31) - 1
 _FLOAT32_MIN: Final = float(np.finfo(np.float32).tiny)
 _FLOAT32_MAX: Final = float(np.finfo(np.float32).max)
 _SHIFT_MAX: Final = 30
+_MANTISSA_MAX: Final = 1 << 9
+_ROTATED_SIZES: Final = tuple(1 << bits for bits in range(4, 15))
+"""Up to the largest, a transform of int32 is exact in float64."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,32 +146,88 @@ def apply_mean(base: Float32s, sums: Int32s, divisor: float, out: Float32s) -> b
     return bool(SELECTED.loops.apply_mean(base, sums, float(divisor), out))
 
 
-def narrow(steps: Int32s, table: Int32s, shift: int, words: Int32s) -> None:
-    """Replace random `words` by `(steps + noise) / 2^shift`, rounded stochastically. Zero steps get no noise.
+def rotate(
+    rows: Int32s,
+    masks: Int32s,
+    *,
+    signs: NDArray[np.int8],
+    factors: NDArray[np.int64],
+    mantissas: Int32s,
+    exponents: Int32s,
+    bits: int,
+) -> tuple[NDArray[np.uint16], NDArray[np.int64]]:
+    """Rotate each row of a matrix, scale it, add its `masks`, and round the 32-bit words to their top `bits`.
 
-    The high half of each word chooses the noise from `table`, and the low half rounds. Both arrays must be aligned.
+    The rotation multiplies by `signs`, which are ±1, and applies an unnormalized Hadamard transform. A row is scaled
+    by mantissa * 2^exponent, modulo 2^64 and rounded half up. Returns the words' upper halves, and each row's dot
+    product of `factors` with its scaled values plus their rounding errors.
     """
-    steps = _input(steps, np.int32, words.size)
-    table = _input(table, np.int32, NOISE_VALUES)
-    _check_output(words, np.int32, steps, table)
-    if not (table.flags.aligned and words.flags.aligned):
-        raise ValueError("the table and the words must be aligned")
-    if not 0 <= shift <= _SHIFT_MAX:
-        raise ValueError(f"expected a shift from 0 to {_SHIFT_MAX}, got {shift}")
-    if words.size:
-        SELECTED.loops.narrow(steps, table, shift, words)
+    values = _rotatable(rows)
+    count, width = rows.shape
+    masks = _input(masks, np.int32, rows.size)
+    signs = _input(signs, np.int8, width)
+    factors = _input(factors, np.int64, width)
+    mantissas = _input(mantissas, np.int32, count)
+    exponents = _input(exponents, np.int32, count)
+    are_gains_valid = ((mantissas > 0) & (mantissas <= _MANTISSA_MAX) & (np.abs(exponents) <= _SHIFT_MAX)).all()
+    if not (are_gains_valid and 1 <= bits <= 16):
+        raise ValueError(f"cannot rotate to {bits} bits with the mantissas {mantissas} and the exponents {exponents}")
+    tops = np.empty(rows.size, np.uint16)
+    sent = np.empty(count, np.int64)
+    if count:
+        SELECTED.loops.rotate(values, masks, signs, factors, mantissas, exponents, bits, tops, sent)
+    return tops.reshape(rows.shape), sent
+
+
+def unrotate(rows: Int32s, *, signs: NDArray[np.int8], scales: NDArray[np.float64], limit: int) -> Int32s:
+    """Apply the Hadamard transform to each row of a matrix, and multiply it by `signs` and by its scale.
+
+    Returns the flat values, clipped to ±`limit` and rounded half to even.
+    """
+    values = _rotatable(rows)
+    signs = _input(signs, np.int8, rows.shape[1])
+    scales = _input(scales, np.float64, len(rows))
+    if not (((scales >= 0) & (scales <= _FLOAT32_MAX)).all() and 0 <= limit <= _INT32_MAX):
+        raise ValueError(f"cannot scale by {scales} with the limit {limit}")
+    out = np.empty(rows.size, np.int32)
+    if out.size:
+        SELECTED.loops.unrotate(values, signs, scales, limit, out)
+    return out
+
+
+def sum_squares(rows: Int32s) -> NDArray[np.float64]:
+    """The sum of the squares in each row of a matrix. It is computed in integers, so its order doesn't matter."""
+    values = _matrix(rows)
+    halves = np.zeros(2 * len(rows), np.int64)
+    if values.size:
+        SELECTED.loops.sum_squares(values, halves)
+    high, low = halves.reshape(-1, 2).T
+    squares: NDArray[np.float64] = np.add(high * 2.0**32, low, dtype=np.float64)
+    return squares
 
 
 def checksums(rows: Int32s, factors: NDArray[np.int64]) -> NDArray[np.int64]:
     """The dot product of each row of a matrix with `factors`, modulo 2^64."""
-    if rows.ndim != 2:
-        raise ValueError(f"expected a matrix, got the shape {rows.shape}")
-    values = _input(rows.reshape(-1), np.int32, rows.size)
+    values = _matrix(rows)
     factors = _input(factors, np.int64, rows.shape[1])
     out = np.zeros(len(rows), np.int64)
     if values.size:
         SELECTED.loops.checksums(values, factors, out)
     return out
+
+
+def _matrix(rows: Int32s) -> Int32s:
+    """The flat values."""
+    if rows.ndim != 2:
+        raise ValueError(f"expected a matrix, got the shape {rows.shape}")
+    return _input(rows.reshape(-1), np.int32, rows.size)
+
+
+def _rotatable(rows: Int32s) -> Int32s:
+    values = _matrix(rows)
+    if rows.shape[1] not in _ROTATED_SIZES:
+        raise ValueError(f"expected rows of one of the sizes {_ROTATED_SIZES}, got {rows.shape[1]}")
+    return values
 
 
 def _input(array: NDArray[T], dtype: type[T], size: int) -> NDArray[T]:

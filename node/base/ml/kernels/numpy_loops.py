@@ -1,6 +1,7 @@
 """The NumPy versions of the loops, which define their results. `checked` documents and validates the arguments."""
 
 import math
+from functools import cache
 from typing import Final
 
 import numpy as np
@@ -10,8 +11,8 @@ Float32s = NDArray[np.float32]
 Int32s = NDArray[np.int32]
 Bytes = NDArray[np.uint8]
 
-NOISE_VALUES: Final = 1 << 16
 _VALUE_BITS: Final = 22
+_RADIX: Final = 16
 _FLOAT32_EXPONENT_BITS: Final = 0x7F80_0000
 _FLOAT32_EPSILON: Final = np.float32(2.0**-23)
 
@@ -119,19 +120,76 @@ def apply_mean(base: Float32s, sums: Int32s, divisor: float, out: Float32s) -> b
     return bool(np.isfinite(out).all())
 
 
-def narrow(steps: Int32s, table: Int32s, shift: int, words: Int32s) -> None:
-    """Replace the random `words` by the rounded steps."""
-    noise = table.take(words.view("<u2")[1::2])
-    noise *= steps != 0
-    words &= (1 << shift) - 1
-    words += noise
-    words += steps
-    words >>= shift
+def rotate(
+    values: Int32s,
+    masks: Int32s,
+    signs: NDArray[np.int8],
+    factors: NDArray[np.int64],
+    mantissas: Int32s,
+    exponents: Int32s,
+    bits: int,
+    tops: NDArray[np.uint16],
+    sent: NDArray[np.int64],
+) -> None:
+    """Write the upper halves of the rounded words, and each row's checksum."""
+    signed = np.multiply(values.reshape(-1, signs.size), signs, dtype=np.float64)
+    scaled = _hadamard(signed).astype(np.int64)
+    scaled *= mantissas[:, None]
+    right = np.maximum(-exponents, 0).astype(np.int64)[:, None]
+    scaled += 1 << right >> 1
+    scaled >>= right
+    scaled <<= np.maximum(exponents, 0)[:, None]
+    words = scaled.astype(np.int32).reshape(-1)
+    words += masks
+    unit = 1 << 32 - bits
+    rounded = words + np.int32(unit // 2)
+    rounded &= np.int32(-unit)
+    tops[:] = rounded >> 16
+    scaled += (rounded - words).reshape(scaled.shape)
+    np.einsum("ij,j->i", scaled, factors, out=sent)
+
+
+def unrotate(values: Int32s, signs: NDArray[np.int8], scales: NDArray[np.float64], limit: int, out: Int32s) -> None:
+    """Write the scaled, clipped and rounded values."""
+    rows = _hadamard(values.reshape(-1, signs.size).astype(np.float64))
+    rows *= signs
+    rows *= scales[:, None]
+    np.clip(rows, -limit, limit, out=rows)
+    out[:] = np.rint(rows, out=rows).reshape(-1)
+
+
+def sum_squares(values: Int32s, out: NDArray[np.int64]) -> None:
+    """Write two sums for each row: of its squares' upper 32 bits, and of their lower ones."""
+    halves = out.reshape(-1, 2)
+    squares = np.square(values, dtype=np.int64).reshape(len(halves), -1)
+    halves[:, 0] = (squares >> 32).sum(axis=1)
+    squares &= 0xFFFF_FFFF
+    halves[:, 1] = squares.sum(axis=1)
 
 
 def checksums(values: Int32s, factors: NDArray[np.int64], out: NDArray[np.int64]) -> None:
     """Write each row's dot product with `factors`."""
     np.einsum("ij,j->i", values.reshape(out.size, factors.size), factors, out=out)
+
+
+def _hadamard(rows: NDArray[np.float64]) -> NDArray[np.float64]:
+    """The unnormalized transform of each row. Integers below 2^53 are exact, so no BLAS can change a bit."""
+    shape = rows.shape
+    done = _RADIX
+    rows = rows.reshape(-1, done) @ _hadamard_matrix(done)
+    while done < shape[1]:
+        size = min(_RADIX, shape[1] // done)
+        rows = _hadamard_matrix(size) @ rows.reshape(-1, size, done)
+        done *= size
+    return rows.reshape(shape)
+
+
+@cache
+def _hadamard_matrix(size: int) -> NDArray[np.float64]:
+    if size == 1:
+        return np.ones((1, 1))
+    half = _hadamard_matrix(size // 2)
+    return np.block([[half, half], [half, -half]])
 
 
 def _spacing(values: Float32s) -> Float32s:

@@ -14,6 +14,8 @@ from node.base.ml.kernels import numpy_loops
 
 _PROBE_VALUES: Final = 7 * 73
 """One less than a power of two, so that both the vectorized part of a loop and its remainder run."""
+_OUTPUTS: Final = {"measure": 0, "rotate": 2}
+"""The loops that don't write exactly one array."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,15 +48,13 @@ def select(load: Callable[[], ModuleType]) -> Selection:
 
 
 def outcome(loops: ModuleType, name: str, arguments: tuple[object, ...]) -> tuple[str, bytes]:
-    """A loop's result, and what it writes to a copy of its last argument."""
-    *inputs, out = arguments
-    if not isinstance(out, np.ndarray):
-        return repr(getattr(loops, name)(*arguments)), b""
-    written = out.copy()
-    result = getattr(loops, name)(*inputs, written)
+    """A loop's result, and what it writes to copies of its outputs, which are its last arguments."""
+    first = len(arguments) - _OUTPUTS.get(name, 1)
+    written = [np.array(out) for out in arguments[first:]]
+    result = getattr(loops, name)(*arguments[:first], *written)
     # The output is unspecified if a value is not finite.
     has_failed = result is False or (name == "quantize" and result is None)
-    return repr(result), b"" if has_failed else written.tobytes()
+    return repr(result), b"" if has_failed else b"".join(out.tobytes() for out in written)
 
 
 def _probes() -> Iterator[tuple[str, tuple[object, ...]]]:
@@ -78,7 +78,14 @@ def _probes() -> Iterator[tuple[str, tuple[object, ...]]]:
     packed = others.view(np.uint8)[: 3 * _PROBE_VALUES]
     yield "pack24", (words, packed)
     yield "add24", (packed, 511, words)
-    yield "narrow", (steps, np.resize(others, numpy_loops.NOISE_VALUES), 9, words)
+    yield "sum_squares", (words, np.zeros(2 * 7, np.int64))
+    for width in (64, 128):
+        size = 3 * width
+        signs = np.where(others[:width] < 0, -1, 1).astype(np.int8)
+        gains = np.array([256, 470, 304], np.int32), np.array([-21, 11, 0], np.int32)
+        outputs = np.zeros(size, np.uint16), np.zeros(3, np.int64)
+        yield "rotate", (words[:size], others[:size], signs, random.view(np.int64)[:width], *gains, 12, *outputs)
+        yield "unrotate", (words[:size], signs, np.array([0, 0.5, 1 / 3000]), 1 << 30, words[:size])
     yield "checksums", (words, random.view(np.int64)[:73], np.zeros(7, np.int64))
 
 

@@ -1,7 +1,7 @@
 """The arithmetic of FedAvg: from a trained model to integers, and from their sum to the next model.
 
 - `quantization` and `dither`: a model's change as fixed-point integers.
-- `scales` and `narrowing`: those integers in 16 bits, for secure jobs.
+- `levels`: the scales of a secure job with 12 or 16 bits. `sixteen_bits` has those of earlier jobs.
 - `application`: the new model, with server momentum or a server optimizer.
 - `buffers`, `moments`, `progress` and `robust_statistics`: pooling of BatchNorm statistics.
 - `elementary`: a logarithm and an exponential with the same bits on every CPU.
@@ -16,7 +16,7 @@ from node.core.averaging.fedavg.dither import Dither
 from node.core.averaging.fedavg.norms import least_norm
 from node.core.averaging.fedavg.progress import Progress
 from node.core.averaging.fedavg.quantization import Quantizer
-from node.core.averaging.fedavg.vectors import flat, limit_norm
+from node.core.averaging.fedavg.vectors import change_norm, flat, limit_norm
 
 __all__ = [
     "Application",
@@ -24,6 +24,7 @@ __all__ = [
     "Dither",
     "Progress",
     "Quantizer",
+    "change_norm",
     "flat",
     "least_norm",
     "limit_norm",

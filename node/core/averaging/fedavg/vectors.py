@@ -17,6 +17,16 @@ def flat(parameters: Buffer) -> Float32s:
     return np.frombuffer(parameters, dtype="<f4")
 
 
+def change_norm(base: Float32s, new: Vector) -> float:
+    """The L2 norm of `new - base`, to about five digits. That is several times faster than `limit_norm`."""
+    squares = 0.0
+    with np.errstate(over="ignore", invalid="ignore"):
+        for at in _blocks(base.size):
+            change = new[at] - base[at]
+            squares += float(np.einsum("i,i", change, change))
+    return math.sqrt(squares)
+
+
 def limit_norm(base: Float32s, new: Vector, norm_max: float) -> tuple[Vector, float]:
     """Clip the update's L2 norm to `norm_max`. Returns the new parameters and the norm before clipping.
 
@@ -24,7 +34,7 @@ def limit_norm(base: Float32s, new: Vector, norm_max: float) -> tuple[Vector, fl
     """
     if base.shape != (new.size,):
         raise RuleError(f"size mismatch: the update has {new.size} values, the model has {base.size}")
-    blocks = [slice(start, start + (1 << 16)) for start in range(0, base.size, 1 << 16)]
+    blocks = _blocks(base.size)
     with np.errstate(invalid="ignore"):
         norm = math.sqrt(sum(np.square(np.subtract(new[at], base[at], dtype=np.float64)).sum() for at in blocks))
     if not math.isfinite(norm):
@@ -42,3 +52,7 @@ def limit_norm(base: Float32s, new: Vector, norm_max: float) -> tuple[Vector, fl
         return limited
 
     return LazyVector(base.size, clip), norm
+
+
+def _blocks(size: int) -> list[slice]:
+    return [slice(start, start + (1 << 16)) for start in range(0, size, 1 << 16)]

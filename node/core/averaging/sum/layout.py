@@ -9,10 +9,12 @@ in blocks that fit in the CPU cache.
 | 16 bits    | 2 bytes           | 2 bytes       |
 | 8 bits     | 1 byte            | 1 byte        |
 | secure     | 4 bytes           | 4 bytes       |
+| secure, 12 or 16 bits | 1.5 or 2 bytes | 1.5 or 2 bytes |
 | 32 bits    | 3 bytes, hashed as 4 | 4 bytes    |
 
-In 8-bit and 16-bit jobs, each *narrow* leaf begins with a slot for its scale. If it is masked, it instead ends with a
-checksum of eight bytes. Leaves with padding or `wide` values are not narrow, and are encoded as at full precision.
+In 8-bit and 16-bit jobs, each *narrow* leaf begins with a slot for its scale. If it is masked, it instead ends with
+checksums: see `rotation`. Leaves with padding, with `wide` values or without a level are not narrow, and are encoded as
+at full precision.
 """
 
 from bisect import bisect_right
@@ -30,8 +32,9 @@ BLOCK_VALUES = 1 << 18
 CHUNK_VALUES = 1984 * LEAF_VALUES
 """Slots per chunk, which keeps it below 2 MiB even as int32 with salts and proof. Each chunk costs several thread
 switches: with chunks under half this size, averaging takes 1.7 times as long."""
-NARROW_CHUNK_FACTORS = {8: 3.0, 16: 1.875}
+NARROW_CHUNK_FACTORS = {8: 3.0, 12: 2.5, 16: 1.875}
 """By width: a chunk of narrow leaves has this many times as many slots. At 2, the salts would exceed the limit."""
+CHECKSUM_BYTES = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,8 @@ class Layout:
     wide: tuple[tuple[int, int], ...] = ()
     """The values [start, stop) that keep all their bits in an 8-bit or 16-bit job."""
     leaf_hash: LeafHash = LeafHash.SHA256
+    levels: bytes = b""
+    """In a job that rotates its narrow leaves, each leaf's level in this round: see `rotation`. 0 means full width."""
 
     @classmethod
     def of(cls, job: JobView, wide: Sequence[tuple[int, int]] = ()) -> "Layout":
@@ -83,9 +88,20 @@ class Layout:
         """Whether an update's leaves are widened for hashing, as in jobs that were proposed without a width."""
         return self.aggregation.bits == 32 and not self.aggregation.secure
 
+    @property
+    def is_rotated(self) -> bool:
+        """Whether the narrow leaves are those of `rotation`."""
+        return bool(self.levels)
+
     def is_narrow(self, leaf: int) -> bool:
-        """Whether the leaf with this index has 8 or 16 bits per value."""
+        """Whether the leaf with this index has 8, 12 or 16 bits per value."""
         return self._narrow_count(leaf, leaf + 1) == 1
+
+    def mask_offset(self, leaf: int) -> int:
+        """Where the masks of the leaf with this index begin in their keystreams, in units of four bytes."""
+        if self.is_rotated:
+            return leaf * self.leaf
+        return self.update_bytes(0, leaf) // 4
 
     def update_bytes(self, start: int, stop: int) -> int:
         """The size of an update's leaves [start, stop)."""
@@ -117,9 +133,17 @@ class Layout:
             start = end
 
     def _bytes(self, start: int, stop: int, slot_bytes: int) -> int:
-        narrow, size = self._narrow_count(start, stop), self.aggregation.bits // 8
-        narrow_bytes = self.leaf * size + (8 if self.aggregation.secure else size)
-        return narrow * narrow_bytes + (stop - start - narrow) * self.leaf * slot_bytes
+        narrow = self._narrow_count(start, stop)
+        return narrow * self._narrow_bytes + (stop - start - narrow) * self.leaf * slot_bytes
+
+    @cached_property
+    def _narrow_bytes(self) -> int:
+        """The size of one narrow leaf."""
+        bits = self.aggregation.bits
+        if not self.aggregation.secure:
+            return (self.leaf + 1) * bits // 8
+        checksums = 2 if self.is_rotated else 1
+        return self.leaf * bits // 8 + checksums * CHECKSUM_BYTES
 
     def _narrow_count(self, start: int, stop: int) -> int:
         return self._narrow_before[stop] - self._narrow_before[start] if self._is_narrow else 0
@@ -129,6 +153,8 @@ class Layout:
         """Whether each leaf is narrow; empty if none can be."""
         if not self.aggregation.is_narrow or self.width < self.leaf:
             return []
+        if self.is_rotated:
+            return [level > 0 for level in self.levels]
         is_narrow = [at < self.length // self.leaf for at in range(self.count)]
         for start, stop in self.wide:
             for at in range(start // self.leaf, -(-stop // self.leaf)):

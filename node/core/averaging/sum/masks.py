@@ -37,11 +37,12 @@ When something fails:
   members that notice report `unable-to-unmask`. The job fails once too few remain to close the round. The round is
   never repeated without the suspect, because two sums that differ by one update would reveal it.
 
-All methods work on one block of a vector, so no whole vector is ever copied. Each byte of an update is masked by the
-keystream's byte at the same position, also in the 16-bit leaves of `ring`.
+All methods work on one block of a vector, so no whole vector is ever copied. `Layout.mask_offset` says which part of
+a keystream masks a leaf. The checksums of rotated leaves have a part of their own, far beyond those.
 """
 
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from typing import Final
 
 import numpy as np
@@ -59,6 +60,8 @@ with optional_imports("cryptography"):
 STEPS_MAX: Final = 1 << VALUE_BITS - 1
 """No value of an update exceeds this in magnitude, before it is weighted."""
 _AES_BLOCK_BYTES: Final = 16
+_CHECKSUMS_POSITION: Final = 1 << 60
+"""The first byte of each keystream that masks checksums."""
 _PIECE_VALUES: Final = 1 << 17
 """Values masked at a time. They stay in the CPU cache while all masks are added."""
 _ZEROS: Final = memoryview(bytes(4 * _PIECE_VALUES))
@@ -73,11 +76,15 @@ class Masker:
         self._masks = _Masks(signed_seeds)
 
     def mask(self, values: Int32s, offset: int) -> None:
-        """Mask a block in place. `offset` is its position in the update's leaves, in units of four bytes."""
+        """Mask a block in place. `offset` is the `Layout.mask_offset` of its first leaf."""
         self._masks.add_to(values, offset)
 
+    def mask_checksums(self, checksums: NDArray[np.int64], leaf: int) -> None:
+        """Mask one row of checksums for each leaf from this index on, in place."""
+        self._masks.add_to_checksums(checksums, leaf)
+
     def mask_ring(self, leaves: RingLeaves, offset: int) -> None:
-        """Like `mask`, for narrow leaves."""
+        """Like `mask`, for the leaves of `ring`."""
         self._masks.add_to_ring(leaves, offset)
 
 
@@ -92,7 +99,8 @@ class Unmasker:
                 # The opposite sign undoes what the dealer added.
                 signed_seeds.append((seed, -_sign(dealer, peer)))
         self._masks = _Masks(signed_seeds)
-        self._limit = STEPS_MAX * weight
+        self.limit = STEPS_MAX * weight
+        """No sum of honest updates exceeds this in magnitude."""
 
     def unmask(self, masked: Int32s, offset: int) -> Int32s:
         """Return a block of the weighted sum. `offset` is as in `Masker.mask`.
@@ -101,13 +109,21 @@ class Unmasker:
         of all values. A malicious contributor that stays within the range is not detected.
         """
         values = masked.astype(np.int32)
-        self._masks.add_to(values, offset)
-        if _peak(values) > self._limit:
+        self.remove_masks(values, offset)
+        if _peak(values) > self.limit:
             raise UnmaskError("the unmasked sum is out of range: a participant sent a wrong mask, update or sum")
         return values
 
+    def remove_masks(self, values: Int32s, offset: int) -> None:
+        """Like `unmask`, but in place and without its check."""
+        self._masks.add_to(values, offset)
+
+    def unmask_checksums(self, checksums: NDArray[np.int64], leaf: int) -> None:
+        """Undo `Masker.mask_checksums` in a sum."""
+        self._masks.add_to_checksums(checksums, leaf)
+
     def unmask_ring(self, masked: RingLeaves, offset: int) -> tuple[Int32s, NDArray[np.bool_]]:
-        """Like `unmask`, for narrow leaves. Also returns which of them have wrapped."""
+        """Like `unmask`, for the leaves of `ring`. Also returns which of them have wrapped."""
         copied_bytes = masked.view(np.uint8).copy()
         leaves = copied_bytes.view(masked.dtype)
         self._masks.add_to_ring(leaves, offset)
@@ -145,7 +161,8 @@ class _Masks:
     """A signed sum of keystreams, read as little-endian integers."""
 
     def __init__(self, signed_seeds: Sequence[tuple[bytes, int]]) -> None:
-        self._streams = [(Keystream(seed), _operation(sign)) for seed, sign in signed_seeds]
+        self._signed_seeds = signed_seeds
+        self._streams = self._new_streams()
         self._buffer = np.empty(len(_ZEROS) + _AES_BLOCK_BYTES, np.uint8)
 
     def add_to(self, values: Int32s, offset: int) -> None:
@@ -157,11 +174,25 @@ class _Masks:
                 # int32 arithmetic wraps, which makes it modulo 2^32.
                 apply(piece, mask.view("<i4"), out=piece)
 
+    def add_to_checksums(self, checksums: NDArray[np.int64], leaf: int) -> None:
+        position = _CHECKSUMS_POSITION + leaf * checksums[0].nbytes
+        for stream, apply in self._checksum_streams:
+            mask = stream.read(position, checksums.nbytes)
+            apply(checksums, mask.view("<i8").reshape(checksums.shape), out=checksums)
+
     def add_to_ring(self, leaves: RingLeaves, offset: int) -> None:
         buffer = np.empty(leaves.nbytes + _AES_BLOCK_BYTES, np.uint8)
         for stream, apply in self._streams:
             mask = stream.read(4 * offset, leaves.nbytes, buffer)
             add_ring(leaves, mask.view(leaves.dtype), apply)
+
+    @cached_property
+    def _checksum_streams(self) -> list[tuple[Keystream, np.ufunc]]:
+        """Separate readers, because seeking is slow."""
+        return self._new_streams()
+
+    def _new_streams(self) -> list[tuple[Keystream, np.ufunc]]:
+        return [(Keystream(seed), _operation(sign)) for seed, sign in self._signed_seeds]
 
 
 def _sign(org: OrgId, peer: OrgId) -> int:

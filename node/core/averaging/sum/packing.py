@@ -23,6 +23,7 @@ from node.core.averaging.sum.layout import Block, Layout
 from node.core.averaging.sum.leaves import CommittedUpdate, own_hashes
 from node.core.averaging.sum.masks import Masker
 from node.core.averaging.sum.ring import pack_ring
+from node.core.averaging.sum.rotation import pack_rotated
 from node.ledger.contracts.training.leaves import LEAF_VALUES
 from node.ledger.contracts.training.types import EXPONENT_MIN
 
@@ -37,6 +38,8 @@ class Contribution(ABC):
     """Whether a narrow leaf without masks truncates the values instead of rounding them."""
     clipped = 0
     """See `Encoded`. Like `peak_exponent`, it is read after the last block."""
+    norm: float | None = None
+    """See `Encoded`."""
 
     @property
     def peak_exponent(self) -> int:
@@ -76,6 +79,8 @@ class Encoded:
     """The smallest p with every |value| < 2^p before clipping, within the contract's bounds."""
     clipped: int
     """The number of values outside [-2^e, 2^e), or beyond the job's `max_update`."""
+    norm: float | None = None
+    """The L2 norm of the model's change, if the update is rotated. Its values may wrap, so they don't show it."""
 
 
 class Packer:
@@ -100,6 +105,7 @@ class Packer:
         if contribution.length != layout.length:
             raise RuleError(f"size mismatch: the update has {contribution.length} values, the job sums {layout.length}")
         self.layout, self.seed = layout, seed
+        self.norm = contribution.norm
         self._contribution, self._masker, self._weight = contribution, masker, weight
         self._packed = allocator(layout.update_bytes(0, layout.count))
         self._hashes: list[bytes] = []
@@ -113,9 +119,10 @@ class Packer:
         """Encode the remaining blocks, and commit to all. Raises `RuleError`."""
         for _ in self.blocks():
             pass
-        self._contribution.finish()
+        contribution = self._contribution
+        contribution.finish()
         update = CommittedUpdate(self.layout, self._packed, self.seed, self._hashes)
-        return Encoded(update, self._contribution.peak_exponent, self._contribution.clipped)
+        return Encoded(update, contribution.peak_exponent, contribution.clipped, self.norm)
 
     def _pack(self, block: Block) -> memoryview:
         layout, contribution = self.layout, self._contribution
@@ -129,11 +136,8 @@ class Packer:
             values = _padded(layout, block, values, self.seed)
         position = layout.update_bytes(0, block.start)
         out = allocate(layout.update_bytes(block.start, block.stop))
-        if self._masker is not None and block.is_narrow:
-            self._masker.mask_ring(pack_ring(values, layout.leaf, out), position // 4)
-        elif self._masker is not None:
-            self._masker.mask(values, position // 4)
-            np.frombuffer(out, "<i4")[:] = values
+        if self._masker is not None:
+            _pack_masked(layout, block, values, self._masker, out)
         elif block.is_narrow:
             pack_narrow(
                 values, layout.leaf, VALUE_BITS, layout.aggregation.bits, out, toward_zero=contribution.toward_zero
@@ -144,6 +148,16 @@ class Packer:
         self._hashes += own_hashes(layout, block.start, block.stop, out, self.seed)
         self._packed[position : position + len(out)] = out
         return out
+
+
+def _pack_masked(layout: Layout, block: Block, values: Int32s, masker: Masker, out: memoryview) -> None:
+    if not block.is_narrow:
+        masker.mask(values, layout.mask_offset(block.start))
+        np.frombuffer(out, "<i4")[:] = values
+    elif layout.is_rotated:
+        pack_rotated(layout, block, values, masker, out)
+    else:
+        masker.mask_ring(pack_ring(values, layout.leaf, out), layout.mask_offset(block.start))
 
 
 def _padded(layout: Layout, block: Block, values: Int32s, seed: bytes) -> Int32s:

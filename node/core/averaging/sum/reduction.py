@@ -25,6 +25,7 @@ from node.core.averaging.sum.layout import Block, Layout
 from node.core.averaging.sum.leaves import Chunk, CommittedUpdate, Result
 from node.core.averaging.sum.masks import Unmasker
 from node.core.averaging.sum.ring import add_ring, ring_leaves
+from node.core.averaging.sum.rotation import sum_rotated, unpack_rotated
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
 
@@ -54,7 +55,7 @@ class Total:
         self.weight = kept if aggregation.is_robust else sum(weights)
         """The divisor of the mean: the contributors' weights, or the number of values that a robust rule keeps."""
         self.wrapped: set[int] = set()
-        """The masked 16-bit leaves whose sums exceed their ring, among the blocks read so far."""
+        """The masked narrow leaves whose sums exceed their range, among the blocks read so far."""
         self._chunks = {chunk.start: chunk for result in results for chunk in result.chunks}
         self._unmasker = unmasker
 
@@ -114,12 +115,15 @@ class Total:
             if block.is_narrow:
                 return unpack_narrow(packed, layout.leaf, SUM_BITS, layout.aggregation.bits)
             return np.frombuffer(packed, "<i4")
-        offset = layout.update_bytes(0, block.start) // 4
-        if block.is_narrow:
+        offset = layout.mask_offset(block.start)
+        if not block.is_narrow:
+            return unmasker.unmask(np.frombuffer(packed, "<i4"), offset)
+        if layout.is_rotated:
+            sums, has_wrapped = unpack_rotated(layout, block, packed, unmasker)
+        else:
             sums, has_wrapped = unmasker.unmask_ring(ring_leaves(packed, layout.leaf), offset)
-            self.wrapped.update((block.start + np.flatnonzero(has_wrapped)).tolist())
-            return sums
-        return unmasker.unmask(np.frombuffer(packed, "<i4"), offset)
+        self.wrapped.update((block.start + np.flatnonzero(has_wrapped)).tolist())
+        return sums
 
 
 def trimmed_count(aggregation: Aggregation, contributors: int) -> int:
@@ -163,6 +167,9 @@ def _chunk_sums(
 
 def _sum_block(layout: Layout, block: Block, inputs: Sequence[Buffer], weights: Sequence[int], out: memoryview) -> None:
     aggregation = layout.aggregation
+    if layout.is_rotated and block.is_narrow:
+        sum_rotated(layout, inputs, out)
+        return
     if aggregation.secure and block.is_narrow:
         out[:] = inputs[0]
         for packed in inputs[1:]:

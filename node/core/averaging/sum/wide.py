@@ -33,6 +33,7 @@ class Extended(Contribution):
         """Without a `head`, zeros precede the `tail`."""
         assert head is None or (head.is_weighted and head.length + tail.size == length)
         self.length = length
+        self.norm = 0.0 if head is None else head.norm
         self._head, self._tail = head, tail
 
     def values(self, start: int, stop: int) -> Int32s:

@@ -1,11 +1,11 @@
 """FedAvg: the state is a model file, and a contribution is the model's quantized change after local training."""
 
 import asyncio
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
 from functools import partial
-from itertools import accumulate, pairwise
 from pathlib import Path
 
 from node.base.buffers.mapped import read_or_map
@@ -21,17 +21,17 @@ from node.core.averaging.fedavg import (
     Dither,
     Progress,
     Quantizer,
+    change_norm,
     flat,
     least_norm,
     limit_norm,
 )
-from node.core.averaging.fedavg.narrowing import Narrowed
-from node.core.averaging.fedavg.scales import TENSOR_VALUES_MIN, Scales, Widened
 from node.core.averaging.sum import Contribution, Layout, Total
 from node.core.averaging.sum.wide import Leading
 from node.engine.training.algorithms import script_sums
 from node.engine.training.algorithms.clipping import ClippingWatch
 from node.engine.training.algorithms.drafts import Drafts
+from node.engine.training.algorithms.encodings import Encoding, encoding_type
 from node.engine.training.algorithms.interface import (
     STATE_OVERHEAD_BYTES_MAX,
     Advance,
@@ -58,12 +58,7 @@ from node.learning.spec.sums import Totals
 from node.learning.worker.output_checks import check_statistics
 from node.ledger.contracts.training import JobState, TrainingRound
 from node.ledger.contracts.training.aggregation import BILLION
-from node.ledger.contracts.training.validation import PRIVATE_SIXTEEN_BITS
-
-_WRAPPED = (
-    "The average update outgrew the 16-bit range, so this round's training of {:,} of {:,} parameters was discarded. "
-    "The next round has their full range. If this recurs, or was the last round, train again without bits = 16."
-)
+from node.ledger.contracts.training.validation import PRIVATE_BITS
 
 
 def model_bytes_max(values: int) -> int:
@@ -87,12 +82,6 @@ def _parameters_in(model: Path, size: int) -> Float32s:
     return flat(file[len(file) - size :])
 
 
-def _wrapping_notes(total: Total, values: int) -> tuple[str, ...]:
-    if not total.wrapped:
-        return ()
-    return (_WRAPPED.format(len(total.wrapped) * total.layout.width, values),)
-
-
 class FedAvg(Algorithm):
     """Federated averaging (McMahan et al., 2017), with the job's rule, precision and server optimizer."""
 
@@ -114,9 +103,9 @@ class FedAvg(Algorithm):
             model = replace(model, preprocessing=await asyncio.to_thread(self._with_rate, model.preprocessing))
         term = self.job.options.server_optimizer
         optimizer = None if term is None else term.start
-        scales = bytes(len(self._tensors(model.preprocessing)) if self.job.aggregation.has_scales else 0)
+        scales = self._encoding(model.preprocessing).first_scales()
         header = await asyncio.to_thread(self._header, model.preprocessing, model.initial, optimizer, scales)
-        length = model.length + self._buffers(model.preprocessing).added + self.appended
+        length = self._update_length(model.preprocessing, model.length)
         state = State(model.initial, header, model.preprocessing, optimizer_digest=optimizer, scales=scales)
         return Initial(state, length, model.notes)
 
@@ -139,10 +128,7 @@ class FedAvg(Algorithm):
         state = State(parameters, header, preprocessing, optimizer_digest=optimizer, scales=scales)
         if self.job.is_pooled:
             state = replace(state, scores_digest=modelfile.scores_digest(header))
-        if self.job.aggregation.has_scales:
-            self._scales(state)
-        elif scales:
-            raise LearnerError("The model has scales for 16-bit masks, which this job doesn't use.")
+        self._encoding(preprocessing).check(scales)
         return state
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
@@ -168,16 +154,7 @@ class FedAvg(Algorithm):
                 pooled=self._buffers(state.preprocessing).pooled,
                 warn=lambda more: site.warn([*warnings, *more]),
             )
-        if not self.job.aggregation.has_scales:
-            return steps
-        return Narrowed(
-            steps,
-            self.layout(state),
-            self._scales(state),
-            weight=float(self.job.effective_weight(site.org)),
-            secret=site.secret,
-            warn=lambda more: site.warn([*warnings, *more]),
-        )
+        return self._encoding(state.preprocessing).contribution(steps, state.scales, site.secret)
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
         advance = self.begin_advance(state, record, total, previous, Drafts())
@@ -192,8 +169,9 @@ class FedAvg(Algorithm):
         draft = drafts.model(header_bytes + len(state.body))
         body = draft.content[header_bytes:]
         optimizer = self._optimizer_state(state, previous, drafts)
-        widened = Widened(total, self._scales(state)) if self.job.aggregation.has_scales else None
-        sums = Leading(widened or total, self.appended)
+        encoding = self._encoding(state.preprocessing)
+        decoding = encoding.decoding(total, state.scales)
+        sums = Leading(decoding.sums, self.appended)
         weight = self._sum_of_weights(record.candidates)
         application = Application(
             flat(state.body),
@@ -207,10 +185,9 @@ class FedAvg(Algorithm):
         )
 
         def describe() -> State:
-            following = replace(state, body=body, notes=_wrapping_notes(total, len(body) // 4))
-            if widened is not None:
-                present = weight / self._sum_of_weights(self.job.terms.participants)
-                following = replace(following, scales=widened.next_scales(present))
+            present = weight / self._sum_of_weights(self.job.terms.participants)
+            scales = decoding.next_scales(len(record.candidates), present)
+            following = replace(state, body=body, scales=scales, notes=encoding.notes(total))
             if optimizer is not None:
                 following = replace(following, optimizer_digest=optimizer.digest, optimizer=optimizer.file)
             return self._with_header(self._with_scores(following, record, total))
@@ -248,9 +225,11 @@ class FedAvg(Algorithm):
         script_sums.check_terms(self.job)
         if self.job.exact:
             raise LearnerError("This model is trained by averaging, so it cannot be proposed as an exact job.")
-        if self.job.aggregation.bits == 16 and JobSpec.of(self.job).claims_privacy:
+        encoding_type(self.job)
+        bits = self.job.aggregation.bits
+        if bits in (12, 16) and JobSpec.of(self.job).claims_privacy:
             # The ledger sees only a declared privacy cost, and not the recipe.
-            raise LearnerError(PRIVATE_SIXTEEN_BITS)
+            raise LearnerError(PRIVATE_BITS.format(bits=bits))
         if (term := self.job.options.server_optimizer) is not None:
             optimizer_of(term)
             if term.start is not None and not JobSpec.of(self.job).claims_start:
@@ -260,16 +239,13 @@ class FedAvg(Algorithm):
             require_size(_declared_values(self.job.terms.recipe), self.job.protocol)
 
     def layout(self, state: State) -> Layout:
-        buffers = self._buffers(state.preprocessing)
-        if (length := len(state.body) // 4 + buffers.added + self.appended) != self.job.length:
+        length = self._update_length(state.preprocessing, len(state.body) // 4)
+        if length != self.job.length:
             raise LearnerError(f"the model has {length} values, but the ledger says {self.job.length}")
-        wide = buffers.wide(length - self.appended, self.job.aggregation.bits)
-        if self.appended:
-            wide += ((length - self.appended, length),)
-        if self.job.aggregation.has_scales:
-            spans = pairwise(accumulate((size for _, size in self._tensors(state.preprocessing)), initial=0))
-            wide += tuple((start, stop) for start, stop in spans if stop - start < TENSOR_VALUES_MIN)
-        return Layout.of(self.job, wide)
+        return self._encoding(state.preprocessing).layout(state.scales)
+
+    def discarded(self, state: State) -> int:
+        return self._encoding(state.preprocessing).discarded(state.scales)
 
     def weight(self, org: OrgId) -> int:
         return self.job.weight(org)
@@ -298,7 +274,7 @@ class FedAvg(Algorithm):
         await self.learner.finish(self.job.id, state.preprocessing, data, training_round, state.body)
 
     def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
-        sums = Widened(own, self._scales(state), at_least=True) if self.job.aggregation.has_scales else own
+        sums = self._encoding(state.preprocessing).lower_bounds(own, state.scales)
         weight = self._own_factor(org)
         changes = Leading(sums, self.appended)
         return least_norm(flat(state.body), changes, record.exponent, self._buffers(state.preprocessing), weight)
@@ -340,6 +316,8 @@ class FedAvg(Algorithm):
             headroom_bits=family.headroom_bits if terms.bits != 8 else 0,
             fraction=1 if terms.secure else factor,
         )
+        if self.job.options.rotates:
+            quantizer.norm = min(change_norm(base, new), site.norm_max or math.inf)
         if not max_update:
             return quantizer, ()
         report = precision_report(
@@ -359,9 +337,14 @@ class FedAvg(Algorithm):
             return Progress(buffers.pooled).with_faster_means(base, new, progress), ()
         return new, ()
 
-    def _scales(self, state: State) -> Scales:
-        weights = list(map(self.weight, self.job.terms.participants))
-        return Scales([size for _, size in self._tensors(state.preprocessing)], state.scales, weights)
+    def _update_length(self, preprocessing: bytes, values: int) -> int:
+        return values + self._buffers(preprocessing).added + self.appended
+
+    def _encoding(self, preprocessing: bytes) -> Encoding:
+        sizes = [size for _, size in self._tensors(preprocessing)]
+        # The ledger has no length before round 0 has closed.
+        job = replace(self.job, length=self._update_length(preprocessing, sum(sizes)))
+        return encoding_type(job)(job, sizes, self._buffers(preprocessing), self.appended)
 
     def _header(
         self,

@@ -53,7 +53,7 @@ class State:
     optimizer: Buffer | None = None
     """That file, in the result of `advance`. The engine stores it, and keeps only its digest."""
     scales: bytes = b""
-    """The bytes of `Scales` for the next round, in a secure 16-bit job. `header` must include them."""
+    """The scales of the next round, in a secure job of 12 or 16 bits. `header` must include them."""
     notes: tuple[str, ...] = ()
     """Warnings for the operator about the round, in the result of `advance`."""
     scores_digest: Digest | None = None
@@ -273,6 +273,10 @@ class Algorithm(ABC):
     def selected(self, state: State) -> Selected | None:
         """What this member reports to the ledger, if the job selects its result from pooled scores."""
         return None
+
+    def discarded(self, state: State) -> int:
+        """How many values the state's round has discarded, because their sums wrapped. Every participant knows that."""
+        return 0
 
     def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
         """A lower bound on the norm of the stored contribution of this member, `org`, for the policy's `norm_max`."""

@@ -31,6 +31,7 @@ key                          value
 ``holds-out/<job>``          empty; present if the participants hold out rows
 ``by-score/<job>``           empty; present if the first model was selected at protocol version 4 or later
 ``patience/<job>``           `Patience`; only for jobs with early stopping
+``discarded/<job>``          `Discarded`: the rounds since the last gain whose sums have wrapped
 ``start-with/<job>``         `StartWith`; only for jobs that may start early
 ``terms/<job>``              `NamedTerms`; only for jobs from `propose-job`
 ``spent-rounds/<job>``       `SpentRounds`; only for private jobs, from protocol version 3

@@ -11,6 +11,7 @@ AGGREGATION_SINCE = 2
 """The protocol version that introduced these terms."""
 SERVER_OPTIMIZER_SINCE = 4
 SIXTEEN_BITS_SINCE = 4
+ROTATION_SINCE = 7
 BILLION = 10**9
 
 
@@ -32,7 +33,7 @@ class Aggregation:
     max_byzantine: int = 0
     """The number of malicious participants that a robust rule tolerates; 0 for FedAvg."""
     bits: int = 32
-    """The width of a value in an update's leaves: 32, 24 (also full precision), 16 or 8. If `secure`, 32 or 16."""
+    """The width of a value in an update's leaves: 32, 24 (also full precision), 16 or 8. If `secure`, 32, 16 or 12."""
     max_update_billionths: int = 0
     """The largest change of one value in a round. It fixes the scale of secure and private jobs; 0 in all others."""
     momentum_millionths: int = 0
@@ -46,12 +47,12 @@ class Aggregation:
     @property
     def is_narrow(self) -> bool:
         """Whether updates and sums are rounded to fewer bits than full precision."""
-        return self.bits in (8, 16)
+        return self.bits in (8, 12, 16)
 
     @property
     def has_scales(self) -> bool:
-        """Whether the job's models state a scale for each tensor, which masks of 16 bits need."""
-        return self.secure and self.bits == 16
+        """Whether the job's models state the scales of its updates, which narrow masks need."""
+        return self.secure and self.is_narrow
 
     @property
     def fixed_exponent(self) -> int | None:

@@ -51,7 +51,8 @@ def _check_commitment(open_: OpenRound, call: Commit) -> None:
         raise Rejected("bad-exponent", f"the peak exponent is between {EXPONENT_MIN} and {EXPONENT_MAX}")
     if not 0 <= call.clipped <= open_.job.length:
         raise Rejected("bad-clipped", "no more values are clipped than the model has")
-    if open_.aggregation.fixed_exponent is not None and (call.peak_exponent, call.clipped) != (EXPONENT_MIN, 0):
+    counts_clipped = call.clipped > 0 and not open_.rotates
+    if open_.aggregation.fixed_exponent is not None and (call.peak_exponent != EXPONENT_MIN or counts_clipped):
         raise Rejected("fixed-scale", "secure and private jobs declare no peak or clip count: they describe an update")
 
 

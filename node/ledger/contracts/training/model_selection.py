@@ -10,17 +10,20 @@ A missing metric may mean that the model has diverged. So a member whose metric 
 without findings, reports `UNDEFINED_STEPS`. That never counts against the model.
 """
 
+import statistics
 from collections.abc import Mapping, Sequence
 
 from node.base.ml.metrics import STEPS
 from node.base.ml.selection import LOG_STEPS, UNDEFINED_STEPS
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
+from node.ledger.contracts.training.aggregation import ROTATION_SINCE
 from node.ledger.contracts.training.open_round import is_pooled
 from node.ledger.contracts.training.scores import compare
 from node.ledger.contracts.training.state_keys import (
     best_key,
     by_score_key,
+    discarded_key,
     gain_key,
     holds_out_key,
     metrics_key,
@@ -29,7 +32,16 @@ from node.ledger.contracts.training.state_keys import (
     undefined_key,
 )
 from node.ledger.contracts.training.store import aggregation_of, emit, is_exact, reporters
-from node.ledger.contracts.training.types import Approval, Patience, ReportedMetric, Reporters, RoundMetrics, Version
+from node.ledger.contracts.training.types import (
+    Approval,
+    Discarded,
+    Patience,
+    ReportedMetric,
+    Reporters,
+    RoundMetrics,
+    TrainingRound,
+    Version,
+)
 
 BY_SCORE_SINCE = 4
 UNDEFINED_SINCE = 6
@@ -70,10 +82,26 @@ def is_evaluated(context: Context, id_: Digest) -> bool:
     return context.get(best_key(id_)) is not None or context.get(holds_out_key(id_)) is not None
 
 
+def discarded_before(record: TrainingRound) -> int:
+    """How many values the previous round has discarded, according to most commitments of a job that rotates."""
+    return statistics.median_low([commitment.clipped for commitment in record.commitments] or [0])
+
+
+def record_discarded(context: Context, id_: Digest, training_round: int) -> None:
+    """Record that a round has lost a part of its update, because its sum has wrapped."""
+    gain = context.load(Version, gain_key(id_))
+    if gain is None or context.get(patience_key(id_)) is None:
+        return
+    earlier = _discarded_since(context, id_, gain)
+    # A round that returns to `COMMITTING` gets here again.
+    if training_round > earlier.last_round:
+        context.store(discarded_key(id_), Discarded(gain.training_round, earlier.count + 1, training_round))
+
+
 def select_model(context: Context, id_: Digest, version: Version, approvals: Sequence[Approval]) -> bool:
     """Update the best model, and return whether the job should stop early.
 
-    It stops after `patience` consecutive rounds without improvement.
+    It stops after `patience` consecutive rounds without improvement. Discarded rounds don't count.
     """
     gain, best = (context.load(Version, key(id_)) for key in (gain_key, best_key))
     metrics = _metrics_of(context, id_, version)
@@ -102,7 +130,10 @@ def select_model(context: Context, id_: Digest, version: Version, approvals: Seq
             context.store(best_key(id_), version)
             emit(context, "best", id_, version.training_round, version.model.hex())
     patience = context.load(Patience, patience_key(id_))
-    return patience is not None and gain is not None and version.training_round - gain.training_round >= patience.rounds
+    if patience is None or gain is None:
+        return False
+    stale = version.training_round - gain.training_round - _discarded_since(context, id_, gain).count
+    return stale >= patience.rounds
 
 
 def is_better(new: Mapping[OrgId, int], best: Mapping[OrgId, int], faulty: int = 0) -> bool:
@@ -116,6 +147,13 @@ def is_better(new: Mapping[OrgId, int], best: Mapping[OrgId, int], faulty: int =
     if not faulty and len(changes) >= TRIMMED_MIN:
         changes = changes[1:-1]
     return not changes or sum(changes) > 0
+
+
+def _discarded_since(context: Context, id_: Digest, gain: Version) -> Discarded:
+    stored = context.load(Discarded, discarded_key(id_)) if context.protocol >= ROTATION_SINCE else None
+    if stored is None or stored.gain_round != gain.training_round:
+        return Discarded(gain.training_round, 0, gain.training_round)
+    return stored
 
 
 def _lists_scorers(context: Context, id_: Digest) -> bool:

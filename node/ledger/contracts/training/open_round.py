@@ -5,7 +5,7 @@ from typing import assert_never
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
-from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.aggregation import ROTATION_SINCE, Aggregation
 from node.ledger.contracts.training.options import POOLING_SINCE
 from node.ledger.contracts.training.refunds import refund_unused_rounds
 from node.ledger.contracts.training.state_keys import job_key, proposed_key, round_key
@@ -52,6 +52,11 @@ class OpenRound:
     def is_pooled(self) -> bool:
         """Whether the members sum their validation scores under the masks."""
         return is_pooled(self.context, self.id)
+
+    @property
+    def rotates(self) -> bool:
+        """Whether the job rotates its narrow leaves, so that commitments count the values that a round discarded."""
+        return self.context.protocol >= ROTATION_SINCE and options_of(self.context, self.id).rotates
 
     @property
     def summed_rounds(self) -> int:

@@ -16,7 +16,12 @@ from node.base.codec import DecodeError, decode, encode
 from node.base.types import Digest
 from node.ledger.contracts.about import ABOUT_SINCE, KEEP_UNTIL_SINCE, About, keep_until_of
 from node.ledger.contracts.contract import RECORDS_READ_MAX, Rejected
-from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, Aggregation, OptimizerTerm
+from node.ledger.contracts.training.aggregation import (
+    ROTATION_SINCE,
+    SERVER_OPTIMIZER_SINCE,
+    Aggregation,
+    OptimizerTerm,
+)
 from node.ledger.contracts.training.exact_types import CHAINED_SINCE, SIGNED_KEYS_SINCE
 from node.ledger.contracts.training.leaves import LEAF_VALUES
 from node.ledger.contracts.training.types import JobTerms
@@ -70,6 +75,8 @@ class JobOptions:
     """Whether every owner of a query approves it with a signed job key. Only `studies.ask` sets it."""
     sums_ratios: bool = field(default=False, metadata={"since": RATIOS_SINCE})
     """Whether `pooled_metrics` have numerators and denominators, and an undefined score is no sign of divergence."""
+    rotates: bool = field(default=False, metadata={"since": ROTATION_SINCE})
+    """Whether a secure job sends the top bits of rotated leaves. Earlier 16-bit jobs have another encoding."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,7 +64,13 @@ from node.ledger.contracts.training.data_rights import leave_out
 from node.ledger.contracts.training.exact_types import Finished, Stopping
 from node.ledger.contracts.training.job_view import JobView
 from node.ledger.contracts.training.leaves import leaf_count
-from node.ledger.contracts.training.model_selection import is_evaluated, record_metric, select_model
+from node.ledger.contracts.training.model_selection import (
+    discarded_before,
+    is_evaluated,
+    record_discarded,
+    record_metric,
+    select_model,
+)
 from node.ledger.contracts.training.open_round import (
     OpenRound,
     awaited_in,
@@ -408,6 +414,8 @@ def _select(open_: OpenRound) -> bool:
     if open_.is_pooled:
         return adopt_selection(open_)
     base = Version(open_.round.training_round - 1, open_.round.base)
+    if discarded_before(open_.round) and open_.rotates:
+        record_discarded(open_.context, open_.id, base.training_round)
     return select_model(open_.context, open_.id, base, open_.job.approvals)
 
 

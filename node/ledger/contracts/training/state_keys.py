@@ -93,6 +93,11 @@ def holds_out_key(id_: Digest) -> str:
     return f"holds-out/{id_.hex()}"
 
 
+def discarded_key(id_: Digest) -> str:
+    """The key of the rounds that don't count against a job's patience."""
+    return f"discarded/{id_.hex()}"
+
+
 def patience_key(id_: Digest) -> str:
     """The key of a job's patience."""
     return f"patience/{id_.hex()}"

@@ -125,7 +125,10 @@ class Commit:
     peak_exponent: int
     """The smallest p with every |value| < 2^p, before clipping."""
     clipped: int
-    """How many values did not fit the scale and were clipped."""
+    """How many values did not fit the scale and were clipped.
+
+    In a job that rotates its leaves, it is how many the base's round discarded, which describes no single update.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -319,6 +322,15 @@ class Version:
 
     training_round: int
     model: Digest
+
+
+@dataclass(frozen=True, slots=True)
+class Discarded:
+    """The rounds since a job's last improvement that have lost a part of their update to a wrapped sum."""
+
+    gain_round: int
+    count: int
+    last_round: int
 
 
 @dataclass(frozen=True, slots=True)

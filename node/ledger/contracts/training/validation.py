@@ -1,10 +1,10 @@
 """Checks a job's aggregation and privacy terms. Clients call the same function to fail before they submit."""
 
 from node.ledger.contracts.contract import Refusal
-from node.ledger.contracts.training.aggregation import BILLION, SIXTEEN_BITS_SINCE, Aggregation
+from node.ledger.contracts.training.aggregation import BILLION, ROTATION_SINCE, SIXTEEN_BITS_SINCE, Aggregation
 from node.ledger.protocol import LATEST
 
-PRIVATE_SIXTEEN_BITS = "a private job cannot use bits = 16; remove bits"
+PRIVATE_BITS = "a private job cannot use bits = {bits}; remove bits"
 """A round that outgrows its scale is discarded, and would still spend the budget."""
 SECURE_MINIMUM = 3
 """With two contributors, each could subtract its own update from the sum."""
@@ -24,7 +24,7 @@ def why_not_aggregation(
 ) -> Refusal | None:
     """Why a job with this many participants cannot have these terms; None if it can."""
     conditions = [
-        *_bits(aggregation.bits, protocol, is_private=privacy_cost is not None),
+        *_bits(aggregation, protocol, is_private=privacy_cost is not None),
         *_encoding(aggregation, is_private=privacy_cost is not None),
         *(_secure(aggregation, participants, minimum) if aggregation.secure else []),
         *_rule(aggregation, participants, minimum),
@@ -33,12 +33,18 @@ def why_not_aggregation(
     return next((Refusal("bad-aggregation", reason) for is_met, reason in conditions if not is_met), None)
 
 
-def _bits(bits: int, protocol: int, *, is_private: bool) -> list[tuple[bool, str]]:
+def _bits(aggregation: Aggregation, protocol: int, *, is_private: bool) -> list[tuple[bool, str]]:
+    bits = aggregation.bits
     if protocol < SIXTEEN_BITS_SINCE:
         return [(bits in (8, 24, 32), f"bits must be 8, 24 or 32, not {bits}")]
+    if protocol < ROTATION_SINCE:
+        is_known = (bits in (8, 16, 24, 32), f"bits must be 8, 16, 24 or 32, not {bits}")
+    else:
+        is_known = (bits in (8, 12, 16, 24, 32), f"bits must be 8, 12, 16, 24 or 32, not {bits}")
     return [
-        (bits in (8, 16, 24, 32), f"bits must be 8, 16, 24 or 32, not {bits}"),
-        (bits != 16 or not is_private, PRIVATE_SIXTEEN_BITS),
+        is_known,
+        (bits not in (12, 16) or not is_private, PRIVATE_BITS.format(bits=bits)),
+        (bits != 12 or aggregation.secure, "bits = 12 needs secure aggregation; remove bits, or set secure = true"),
     ]
 
 
@@ -61,7 +67,7 @@ def _secure(aggregation: Aggregation, participants: int, minimum: int) -> list[t
             not aggregation.is_robust,
             "secure aggregation hides the values that a robust rule compares; choose one of the two",
         ),
-        (aggregation.bits in (16, 32), "secure aggregation needs 32-bit values; remove bits or turn secure off"),
+        (aggregation.bits in (12, 16, 32), "secure aggregation needs 32-bit values; remove bits or turn secure off"),
         (
             participants >= SECURE_MINIMUM,
             f"secure aggregation needs at least {SECURE_MINIMUM} participants, but the job has {participants}",

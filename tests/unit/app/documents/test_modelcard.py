@@ -162,6 +162,14 @@ def test_the_summary_counts_only_the_members_that_are_in_the_model():
     assert "Confirmed by east Outcome" in text
 
 
+def test_a_card_names_the_round_that_was_discarded():
+    story = Story().start(aggregation=training.Aggregation(secure=True, bits=12, max_update_billionths=4 * 10**9))
+    for discarded in (0, 0, 2):
+        story.train(discarded=discarded)
+
+    assert "so 2 values were discarded in round 2" in Page(story.card()).text
+
+
 def test_a_narrow_range_cannot_advertise_a_score_that_the_model_did_not_reach():
     story = finished(RECIPE | {"metric": {"name": "auc", "direction": "maximize", "range": [0.98, 1]}}, steps=0)
     story.commit(0)

@@ -75,6 +75,7 @@ def test_trees_have_their_own_rounds_and_no_settings_of_averaging():
         "minimum": 2,
         "participants": ["east", "west"],
         "aggregation": {"secure": False},
+        "rotates": False,
         "about": {},
     }
     assert dict(describe_terms(TREES)) == {

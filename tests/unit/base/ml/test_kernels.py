@@ -1,13 +1,17 @@
 """The loops of averaging: their results, their checks, and the choice between C and NumPy."""
 
+import math
+import operator
 import os
 import subprocess
 import sys
+from fractions import Fraction
 from importlib import import_module
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
+from scipy.linalg import hadamard
 
 from node.app.admin.doctor.finding import Severity
 from node.app.admin.doctor.kernels import describe_loops
@@ -20,6 +24,8 @@ pytestmark = pytest.mark.tier("ci")
 
 NO_COMPILER = "needs gcc and Python's headers"
 LOOPS = [name for name, _ in calls(0)]
+SIGNS = np.resize(np.int8([1, -1, -1]), 64)
+FACTORS = np.random.default_rng(0).integers(-(1 << 63), 1 << 63, 64)
 
 
 @pytest.fixture(scope="module")
@@ -41,6 +47,11 @@ def floats(size=8):
 
 def ints(size=8):
     return np.zeros(size, np.int32)
+
+
+def rotate(values, masks, mantissa, exponent, bits):
+    gains = {"mantissas": np.int32([mantissa]), "exponents": np.int32([exponent])}
+    return kernels.rotate(values.reshape(1, -1), masks, signs=SIGNS, factors=FACTORS, bits=bits, **gains)
 
 
 def test_both_versions_give_the_same_bits(compiled):
@@ -92,6 +103,37 @@ def test_apply_mean_divides_in_float64_and_reads_strided_sums(either):
     assert not kernels.apply_mean(base, sums, 1e-40, out)
 
 
+@pytest.mark.parametrize("exponent", [-30, -1, 0, 30])
+@pytest.mark.parametrize("bits", [12, 16])
+def test_rotate_matches_python_integers_and_never_saturates(either, exponent, bits):
+    values, masks = np.random.default_rng(0).integers(-(1 << 31), 1 << 31, (2, 64), np.int32)
+
+    (tops,), (checksum,) = rotate(values, masks, 470, exponent, bits)
+
+    unit = 1 << 32 - bits
+    rotated = (hadamard(64) @ (values.astype(np.int64) * SIGNS)).tolist()
+    scaled = [math.floor(value * 470 * Fraction(2) ** exponent + Fraction(1, 2)) for value in rotated]
+    rounded = [(value + int(mask) + unit // 2) // unit * unit for value, mask in zip(scaled, masks, strict=True)]
+    sent = [word - int(mask) for word, mask in zip(rounded, masks, strict=True)]
+    assert tops.tolist() == [word % 2**32 >> 16 for word in rounded]
+    assert int(checksum) % 2**64 == sum(map(operator.mul, sent, FACTORS.tolist())) % 2**64
+
+
+def test_unrotate_inverts_the_transform_and_clips(either):
+    values = np.random.default_rng(0).integers(-1000, 1000, 64)
+    rotated = (hadamard(64) @ (values * SIGNS)).astype(np.int32).reshape(1, -1)
+
+    restored = kernels.unrotate(rotated, signs=SIGNS, scales=np.array([1 / 64]), limit=900)
+
+    assert restored.tolist() == values.clip(-900, 900).tolist()
+
+
+def test_sum_squares_does_not_overflow(either):
+    rows = np.int32([[-(1 << 31)] * 16, [3] * 16])
+
+    assert kernels.sum_squares(rows).tolist() == [2.0**66, 144]
+
+
 def test_empty_blocks_are_allowed(either):
     kernels.pack24(ints(0), memoryview(bytearray()))
     kernels.sum24([b""], [1], ints(0))
@@ -118,8 +160,10 @@ def test_empty_blocks_are_allowed(either):
         (lambda: kernels.pack24(ints(), memoryview(bytes(24))), "writable"),
         (lambda: kernels.sum24([bytes(24), bytes(21)], [1, 1], ints()), "expected 24"),
         (lambda: kernels.sum24([bytes(24)], [1, 1], ints()), "weights"),
-        (lambda: kernels.narrow(ints(), ints(), 1, ints()), "expected 65536"),
-        (lambda: kernels.narrow(ints(), ints(1 << 16), 31, ints()), "shift"),
+        (lambda: kernels.unrotate(ints(24).reshape(1, 24), signs=SIGNS, scales=np.ones(1), limit=1), "of the sizes"),
+        (lambda: kernels.unrotate(ints(64).reshape(1, 64), signs=SIGNS, scales=-np.ones(1), limit=1), "cannot scale"),
+        (lambda: rotate(ints(64), ints(64), 256, 31, 12), "cannot rotate"),
+        (lambda: kernels.sum_squares(ints()), "expected a matrix"),
         (lambda: kernels.checksums(ints().reshape(2, 4), np.ones(3, np.int64)), "expected 4"),
     ],
 )

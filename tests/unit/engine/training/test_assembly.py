@@ -26,7 +26,7 @@ TERMS = {
     "plain": {"aggregation": PLAIN},
     "median": {"aggregation": replace(PLAIN, rule=Rule.MEDIAN, max_byzantine=1)},
     "momentum": {"aggregation": replace(SECURE, momentum_millionths=500_000)},
-    "pooled-16-bit-adam": {"aggregation": replace(SECURE, bits=16), "server_optimizer": term_of("adam", {"tau": 0.1})},
+    "pooled-12-bit-adam": {"aggregation": replace(SECURE, bits=12), "server_optimizer": term_of("adam", {"tau": 0.1})},
 }
 
 
@@ -78,7 +78,7 @@ async def test_chunks_are_applied_before_the_last_sum_arrives(tmp_path, monkeypa
 
 
 @pytest.mark.tier("release")
-@pytest.mark.parametrize("name", ["plain", "pooled-16-bit-adam"])
+@pytest.mark.parametrize("name", ["plain", "pooled-12-bit-adam"])
 async def test_an_error_halfway_restarts_the_assembly_and_leaves_no_draft(tmp_path, monkeypatch, name):
     expected = await train(tmp_path / "small", name)
     add, calls, kept = ModelAdvance.add, [], []

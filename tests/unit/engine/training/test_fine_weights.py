@@ -9,7 +9,7 @@ import pytest
 from node.base.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from node.base.ml.ports import Trained
 from node.core.averaging.fedavg import Buffers, flat
-from node.core.averaging.fedavg.scales import LEVEL_MAX
+from node.core.averaging.fedavg.sixteen_bits import LEVEL_MAX
 from node.core.averaging.sum import Packer, Total
 from node.core.averaging.sum.masks import Masker, Unmasker
 from node.core.averaging.sum.reduction import reduce_range
@@ -61,6 +61,7 @@ class Round:
     def __init__(self, job, aggregation, buffers=None, level=0, norm_max=None):
         buffers = buffers or Buffers()
         self.job = replace(job, aggregation=aggregation, length=LENGTH + buffers.added, leaf_values_max=256)
+        self.length = LENGTH
         self.algorithm = VectorFedAvg(self.job, self)
         self.algorithm._buffers = lambda preprocessing: buffers
         self.state = State(bytes(4 * LENGTH), b"", b"", scales=bytes([level] * aggregation.has_scales))

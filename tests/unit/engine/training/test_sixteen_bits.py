@@ -1,140 +1,51 @@
-"""Jobs with `bits = 16`, on real engines with real model files. The oracle is FedAvg in float64."""
+"""Jobs with `bits = 16` that are not rotated: plain ones, and secure ones from before protocol version 7."""
 
 import asyncio
 import json
-from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import numpy as np
 import pytest
 
 from node.base.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
-from node.base.ml.ports import LearnerError, Statistics, Trained
+from node.base.ml.ports import LearnerError
 from node.core.averaging.sum.masks import Masker
 from node.core.permits import EgressPolicy
 from node.engine.training.algorithms import algorithm_of
-from node.engine.training.algorithms.fedavg import FedAvg
-from node.engine.training.starts import stage_start
 from node.learning.spec import modelfile
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.server_optimizers import term_of
-from node.learning.spec.statistics import write_blob
-from node.learning.worker.output_checks import prepared_model
 from node.ledger.contracts.training import Aggregation, JobState, Phase, Rule
-from tests.tools.entropy import SeededEntropy
-from tests.tools.secure_world import ROWS
+from tests.tools import scheduled_training
+from tests.tools.scheduled_training import changes, forge_scales, has_wrapped, means, model_file, parameters, warnings
 from tests.tools.server_optimizers import server_steps
-from tests.tools.training import FakeLearner, TrainingWorld
-from tests.tools.variants import in_release
 
 pytestmark = [pytest.mark.virtual_time, pytest.mark.tier("ci")]
 
-SIZES = {"a.weight": 3_000, "b.weight": 2_000}
 SECURE = Aggregation(secure=True, bits=16, max_update_billionths=4 * 10**9)
 PLAIN = Aggregation(bits=16)
 
 
-class ScheduledLearner(FakeLearner):
-    """Its update is a random vector times the round's factor, which may be an array."""
-
-    fedavg = FedAvg
-    factors = ()
-
-    async def statistics(self, job, recipe, data):
-        return Statistics(write_blob({}, {}), 10)
-
-    async def prepare(self, job, recipe, blobs, start=None):
-        return prepared_model(recipe, blobs, start)
-
-    def update(self, training_round):
-        noise = np.random.default_rng([int(self.org[1:]), training_round]).uniform(-0.5, 1, self.length)
-        return (noise * self.factors[training_round - 1]).astype(np.float32)
-
-    async def train(self, job, preprocessing, data, training_round, base, progress):
-        self.trainings += 1
-        await asyncio.sleep(0.1)
-        return Trained((np.frombuffer(base, "<f4") + self.update(training_round)).tobytes(), 0.5)
-
-
-@asynccontextmanager
-async def running(folder, factors, aggregation=SECURE, sizes=SIZES, norm_max=None, **terms):
-    start = modelfile.write_start({name: np.zeros(size, np.float32) for name, size in sizes.items()}, None)
-    recipe = {
-        "model": {"kind": "program", "source": "# a model"},
-        "training": {"epochs": 1, "batch_rows": 8, "optimiser": "sgd", "learning_rate": 0.1},
-        "start": modelfile.start_of(start).model_dump(),
-        "seed": 0,
-    }
-    terms = {"rounds": len(factors), "minimum": 3, "recipe": canonical_json(recipe)} | terms
-    world = TrainingWorld(folder, aggregation=aggregation, **terms)
-    stage_start(folder / "m0" / "models", start)
-    for org, member in world.members.items():
-        member.learner, member.egress = ScheduledLearner(org, sum(sizes.values())), EgressPolicy(norm_max=norm_max)
-        member.learner.factors = factors
-        # The tests bound the largest error, which depends on the dither.
-        member.entropy = SeededEntropy(org)
-    async with world:
-        world.approve(ROWS)
-        yield world
-
-
-def parameters(file):
-    return np.frombuffer(modelfile.open_model(file)[1], "<f4").astype(np.float64)
+def running(folder, factors, aggregation=SECURE, *arguments, **terms):
+    return scheduled_training.running(folder, factors, aggregation, *arguments, protocol=6, **terms)
 
 
 def levels(file):
     return [byte % 16 for byte in modelfile.update_scales(file)]
 
 
-def model_file(world, number, org="m0"):
-    (path,) = (world.members[org].folder / "models").glob(f"*/round-{number}.safetensors")
-    return path.read_bytes()
+async def test_a_running_job_keeps_its_encoding_after_the_vote(tmp_path):
+    async with running(tmp_path, [1e-2] * 3) as world:
+        await world.until(lambda job: job.training_round == 2)
+        world.upgrade()
+        file = await world.finished()
+
+    assert levels(file) == [3, 3]
+    assert np.abs(parameters(file) - sum(means(world))).max() < 2e-3
 
 
-def means(world):
-    """The weighted mean of each round's contributors."""
-    changes = []
-    for number in range(1, world.terms.rounds + 1):
-        orgs = world.record(number).candidates
-        updates = [world.members[org].learner.update(number).astype(np.float64) for org in orgs]
-        changes.append(np.average(updates, axis=0, weights=[float(world.job.effective_weight(org)) for org in orgs]))
-    return changes
-
-
-def warnings(world, org):
-    return " ".join(world.members[org].engine.status()["notes"])
-
-
-def has_wrapped(world, org):
-    return "16-bit range" in warnings(world, org)
-
-
-def changes(world, first):
-    """The model's change in each round from `first` on."""
-    numbers = range(first - 1, world.terms.rounds + 1)
-    return np.diff([parameters(model_file(world, number)) for number in numbers], axis=0)
-
-
-async def forge_scales(world, levels_after):
-    """The first three members, a quorum, put `levels_after(round)` into that round's model, unless it is None."""
-
-    class Forger(FedAvg):
-        levels = None
-
-        def begin_advance(self, state, record, *arguments):
-            self.levels = levels_after(record.training_round)
-            return super().begin_advance(state, record, *arguments)
-
-        def _header(self, preprocessing, parameters, optimizer, honest, scores=None):
-            return super()._header(preprocessing, parameters, optimizer, honest if self.levels is None else self.levels)
-
-    for org in world.orgs[:3]:
-        await world.members[org].stop()
-        world.members[org].learner.fedavg = Forger
-        world.members[org].start()
-
-
-@pytest.mark.parametrize("aggregation", [SECURE, in_release(PLAIN)], ids=["secure", "plain"])
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("aggregation", [SECURE, PLAIN], ids=["secure", "plain"])
 async def test_a_round_is_fedavg_in_at_most_3_6_bytes_per_value(tmp_path, aggregation):
     length = 1_000_000
     async with running(tmp_path, [1.0], aggregation, {"weight": length}) as world:
@@ -150,6 +61,7 @@ async def test_a_round_is_fedavg_in_at_most_3_6_bytes_per_value(tmp_path, aggreg
     assert 3.4 < max(world.sent.values()) / length <= 3.6
 
 
+@pytest.mark.tier("release")
 async def test_each_tensor_has_a_scale_that_halves_down_to_the_floor(tmp_path):
     sizes = {"frozen": 600, "large": 900, "late": 700, "scalar": 1, "small": 3_000}
     factors = [np.repeat([0, 1, 0.05 * (number > 10), 1e-4, 1e-4], list(sizes.values())) for number in range(1, 13)]
@@ -206,7 +118,7 @@ async def test_a_thousandfold_jump_discards_one_round_with_a_warning(tmp_path):
     assert not steps[0][:4_864].any()
     assert np.abs(steps[0] - means(world)[10])[4_864:].max() < 1e-5
     assert np.abs(steps[1:] - means(world)[11:]).max() < 2e-3
-    assert sum("4,864 of 5,000 parameters was discarded" in line for line in world.members["m0"].log) == 1
+    assert sum("97% of the model (4,864 of 5,000 values)" in line for line in world.members["m0"].log) == 1
 
 
 @pytest.mark.tier("release")
@@ -220,19 +132,6 @@ async def test_a_member_with_a_norm_limit_restarts_with_an_update_that_has_wrapp
         await world.finished()
 
         assert has_wrapped(world, "m1")
-
-
-@pytest.mark.tier("release")
-@pytest.mark.parametrize(("max_update_billionths", "is_drowned"), [(4 * 10**9, True), (100_000, False)])
-async def test_small_updates_get_a_warning_whose_advice_works(tmp_path, max_update_billionths, is_drowned):
-    term = term_of("adam", {"server_learning_rate": 0.01, "beta_1": 0.9, "beta_2": 0.99, "tau": 1e-3})
-    aggregation = replace(SECURE, max_update_billionths=max_update_billionths)
-    async with running(tmp_path, [2e-5] * 4, aggregation, server_optimizer=term) as world:
-        model = parameters(await world.finished())
-        assert ("lower max_update" in warnings(world, "m1")) == is_drowned
-
-    exact = sum(server_steps(term.name, term.values, means(world)))
-    assert (np.linalg.norm(model - exact) > 0.01 * np.linalg.norm(exact)) == is_drowned
 
 
 @pytest.mark.tier("release")

@@ -39,7 +39,7 @@ def test_the_encoding_of_each_term_is_fixed():
     options = t.JobOptions(SECURE, holds_out=True, leaf_values_max=512, patience=2, privacy_cost=5, start_with=3)
     options = replace(options, exact=True, study=bytes(32), privacy_unit="id", leaf_hash=t.LeafHash.BLAKE3)
     options = replace(options, about=About(contact="a"), server_optimizer=OptimizerTerm("a", "{}"), chained=True)
-    options = replace(options, signed_keys=True, pooled_metrics=("a",), sums_ratios=True)
+    options = replace(options, signed_keys=True, pooled_metrics=("a",), sums_ratios=True, rotates=True)
 
     assert {term.name: term.value.hex() for term in t.named_terms(options)} == {
         "about": f"01{0:08x}{1:08x}61{0:08x}{0:08x}",
@@ -53,6 +53,7 @@ def test_the_encoding_of_each_term_is_fixed():
         "pooled_metrics": f"{1:08x}{1:08x}61",
         "privacy_cost": f"01{5:016x}",
         "privacy_unit": f"01{2:08x}{b'id'.hex()}",
+        "rotates": "01",
         "server_optimizer": f"01{1:08x}61{2:08x}7b7d00",
         "signed_keys": "01",
         "start_with": f"01{3:016x}",

@@ -122,7 +122,9 @@ WAITING_JOBS = pytest.mark.parametrize(
 @pytest.mark.parametrize(
     ("aggregation", "terms", "message"),
     [
-        (Aggregation(bits=12), {}, "bits must be"),
+        (Aggregation(bits=10), {}, "bits must be"),
+        (Aggregation(bits=12), {}, "needs secure aggregation"),
+        (replace(SECURE, bits=12), {"cost": 5}, "cannot use bits = 12"),
         (Aggregation(momentum_millionths=10**6), {}, "momentum"),
         (FIXED, {}, "only to secure and private"),
         (Aggregation(secure=True), {}, "need a max_update"),

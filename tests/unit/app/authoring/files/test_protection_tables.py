@@ -105,6 +105,36 @@ def test_16_bits_keep_secure_aggregation_and_need_protocol_version_4(propose, ta
         proposal.call(3)
 
 
+@pytest.mark.parametrize(
+    ("tables", "count", "protocol", "values", "bits"),
+    [
+        (AUTO, 4, 7, 2_500_001, 12),
+        (AUTO, 16, 7, 2_500_001, 12),
+        (AUTO, 17, 7, 2_500_001, 16),
+        (AUTO, 4, 7, 2_500_000, 32),
+        (AUTO, 4, 6, 2_500_001, 32),
+        (AUTO, 3, 7, 2_500_001, 32),
+        (AUTO + "bits = 32", 4, 7, 2_500_001, 32),
+        (AUTO + "bits = 16", 4, 7, 100, 16),
+        (AUTO + PRIVATE, 4, 7, 2_500_001, 32),
+    ],
+)
+def test_only_a_large_secure_model_defaults_to_narrow_updates(propose, tables, count, protocol, values, bits):
+    assert propose(tables, count=count, protocol=protocol).bits_for(values, protocol) == bits
+
+
+@pytest.mark.parametrize(("protocol", "rotates"), [(6, False), (7, True)])
+def test_16_bits_select_the_rotated_encoding_from_protocol_version_7(propose, protocol, rotates):
+    _, payload = propose(SECURE + "bits = 16", protocol=protocol).call(protocol)
+
+    assert (b"rotates" in payload) == rotates
+
+
+def test_12_bits_need_protocol_version_7(propose):
+    with pytest.raises(JobFileError, match=r"bits = 12 needs protocol version 7.*lepton network upgrade"):
+        propose(SECURE + "bits = 12", protocol=6).call(6)
+
+
 def test_tasks_that_train_without_noise_reject_a_private_job(propose, tmp_path):
     propose(PRIVATE)
 
@@ -192,7 +222,8 @@ def test_an_old_network_is_told_to_upgrade(propose, tables):
         ("[aggregation]\nsecure = 1", {}, "must be true, false or"),
         ("[aggregation]\nsecrue = true", {}, "no setting `secrue`"),
         ('[aggregation]\nrule = "krum"', {}, "trimmed_mean"),
-        ("[aggregation]\nbits = 12", {}, "must be 8 or 16"),
+        ("[aggregation]\nbits = 10", {}, "must be 8, 12 or 16, or 32"),
+        ("[aggregation]\nbits = 12", {}, "needs secure aggregation"),
         ("[aggregation]\nmomentum = 1", {}, "momentum"),
         ('[aggregation]\nserver_optimizer = "FedAdam"', {}, "must be one of adagrad, adam, sgd, yogi, not 'FedAdam'"),
         ('[aggregation]\nserver_optimizer = "adam"\nmomentum = 0.9', {}, "no `momentum`; its settings are .* beta_1"),

@@ -1,4 +1,4 @@
-"""Secure aggregation at 16 bits: its arithmetic, and what a participant can infer from the sums."""
+"""The 16-bit masks of jobs from before protocol version 7: their arithmetic, and what the sums reveal."""
 
 from dataclasses import replace
 from functools import partial
@@ -7,8 +7,7 @@ import numpy as np
 import pytest
 
 from node.core.averaging.fedavg import Application, Dither, Quantizer
-from node.core.averaging.fedavg.narrowing import Narrowed
-from node.core.averaging.fedavg.scales import ERROR_MAX, HEADROOM, LEVEL_MAX, Scales, Widened
+from node.core.averaging.fedavg.sixteen_bits import ERROR_MAX, HEADROOM, LEVEL_MAX, Narrowed, Scales, Widened
 from node.core.averaging.sum import CommittedUpdate, Layout, Packer, Total
 from node.core.averaging.sum.masks import Masker, Unmasker
 from node.core.averaging.sum.ring import RING_MAX, pack_ring, ring_leaves
@@ -31,11 +30,11 @@ def scales_at(level, weights=WEIGHTS):
     return Scales([SIZE], bytes([level]), weights)
 
 
-def narrowed(new, weight, scales, seed, base=ZEROS, warn=len):
+def narrowed(new, weight, scales, seed, base=ZEROS):
     derive = partial(secret, seed, weight)
     dither = Dither(derive, weight=weight, exponent=EXPONENT, max_update=4.0)
     steps = Quantizer(LAYOUT, base, np.asarray(new, np.float32), EXPONENT, dither=dither)
-    return Narrowed(steps, LAYOUT, scales, weight=weight, secret=derive, warn=warn)
+    return Narrowed(steps, LAYOUT, scales, derive)
 
 
 def integers(models, weights, scales, seed=0, base=ZEROS):
@@ -121,29 +120,6 @@ def test_a_change_below_one_step_is_unbiased_and_an_unchanged_value_is_zero():
     assert not sent[1::2].any()
 
 
-@pytest.mark.parametrize(
-    ("spread", "weight", "level", "is_drowned"),
-    [(1e-4, 104, 0, True), (1e-3, 104, 0, True), (1e-4, 104, 5, False), (2e-3, 104, 0, False), (1e-2, 3, 0, False)],
-)
-def test_a_member_warns_if_rounding_drowns_its_update(spread, weight, level, is_drowned):
-    lines = []
-    contribution = narrowed(changes(1, spread)[0], weight, scales_at(level), 0, warn=lines.extend)
-
-    Packer(LAYOUT, contribution, SEED, Masker("a", {})).finish()
-
-    assert ["lower max_update" in line for line in lines] == [True] * is_drowned
-
-
-@pytest.mark.parametrize(("small", "is_drowned"), [(SIZE // 2, True), (SIZE // 32, False)])
-def test_a_tensor_with_large_changes_does_not_hide_a_drowned_one(small, is_drowned):
-    scales, lines = Scales([small, SIZE - small], bytes(2), WEIGHTS), []
-    change = changes(1, 1)[0] * np.repeat([2e-5, 0.1], [small, SIZE - small])
-
-    Packer(LAYOUT, narrowed(change, 104, scales, 0, warn=lines.extend), SEED, Masker("a", {})).finish()
-
-    assert len(lines) == is_drowned
-
-
 def test_updates_beyond_the_ring_are_summed_exactly_if_they_cancel():
     group, scales, (large, small) = Participants((170, 170, 170)), scales_at(LEVEL_MAX, [170] * 3), changes(2, 0.5)
     total = unmasked(group, masked(group, [large, -large, small / 500], scales))
@@ -227,7 +203,7 @@ def test_every_byte_of_a_leaf_has_a_mask_of_its_own():
     layout = replace(LAYOUT, wide=((300, 301), (5_000, 5_600)))
     dither = Dither(secret, weight=191, exponent=EXPONENT, max_update=4.0)
     steps = Quantizer(layout, ZEROS, ZEROS, EXPONENT, dither=dither)
-    zeros = Narrowed(steps, layout, scales_at(0), weight=191, secret=secret, warn=len)
+    zeros = Narrowed(steps, layout, scales_at(0), secret)
 
     words = np.frombuffer(Packer(layout, zeros, SEED, Participants(WEIGHTS).masker("a")).finish().update.packed, "<u4")
 

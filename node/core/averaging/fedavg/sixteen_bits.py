@@ -1,4 +1,9 @@
-"""The public scales with which the weighted steps of a secure job fit into 16 bits.
+"""The 16-bit encoding of secure jobs that were proposed before protocol version 7. Later ones use `levels`.
+
+The weighted steps are divided by a power of two, and rounded stochastically into the leaves of `sum.ring`. The variance
+of that rounding depends on each value, which repeated rounds would reveal, so Gaussian noise is added first. No value
+is clipped to fit. Peers can influence the scales, and could choose one that clips only one member. The difference to an
+unclipped sum would then show that member's values.
 
 Each tensor has a *level*: how often its range has been halved. At level 0, no sum can wrap. The model file has a
 byte for each tensor, so members that train on one base have the same scales. Its low four bits are the level. The high
@@ -6,16 +11,20 @@ four count the finest levels that are ruled out, because an earlier sum would no
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from fractions import Fraction
+from functools import cache
 from itertools import accumulate
+from statistics import NormalDist
 from typing import Final
 
 import numpy as np
 
 from node.core.averaging.sum.integers import Int32s, RuleError
+from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.leaves import Chunk
-from node.core.averaging.sum.masks import STEPS_MAX
+from node.core.averaging.sum.masks import STEPS_MAX, Keystream
+from node.core.averaging.sum.packing import Contribution
 from node.core.averaging.sum.reduction import Total
 from node.core.averaging.sum.ring import RING_MAX
 
@@ -31,6 +40,8 @@ ERROR_MAX: Final = 5
 """Noise and rounding change a member's integer by less than this."""
 TENSOR_VALUES_MIN: Final = 16
 """Smaller tensors keep all their bits. Their mean says little about the updates, and a member could cancel it."""
+_NOISE: Final = NormalDist(0, 0.8)
+"""In units of the ring. At 0.6, the parity of a sum of two still showed signs after 10,000 repeats."""
 
 
 class Scales:
@@ -41,7 +52,7 @@ class Scales:
         if len(stored) != len(sizes) or any(max(divmod(byte, 16)) > LEVEL_MAX for byte in stored):
             raise RuleError(f"the model needs a scale from 0 to {LEVEL_MAX} for each of its {len(sizes)} tensors")
         self.levels, self._finest = [byte % 16 for byte in stored], [LEVEL_MAX - byte // 16 for byte in stored]
-        self.weight, self.mean_weight = sum(weights), sum(weights) / len(weights)
+        self.weight = sum(weights)
         most = RING_MAX - ERROR_MAX * len(weights)
         self._shift_max = max(((STEPS_MAX * sum(weights) - 1) // most).bit_length(), LEVEL_MAX)
         self._bounds = list(accumulate(sizes, initial=0))
@@ -72,6 +83,31 @@ class Scales:
 
     def _fitting(self, steps: int) -> int:
         return max(((RING_MAX << self._shift_max) // steps).bit_length() - 1, 0)
+
+
+class Narrowed(Contribution):
+    """A dithered and weighted contribution, whose narrow leaves are rounded stochastically to the public scales."""
+
+    is_weighted = True
+
+    def __init__(self, steps: Contribution, layout: Layout, scales: Scales, secret: Callable[[str], bytes]) -> None:
+        """`secret` derives this update's key for a purpose."""
+        assert steps.is_weighted
+        self.length = steps.length
+        self._steps = steps
+        self._layout = layout
+        self._scales = scales
+        self._rounding = Keystream(secret("rounding"))
+
+    def values(self, start: int, stop: int) -> Int32s:
+        """[start, stop) must be one of the layout's blocks."""
+        steps = self._steps.values(start, stop)
+        if not self._layout.is_narrow(start // self._layout.width):
+            return steps
+        words: Int32s = self._rounding.read(4 * start, 4 * steps.size).view("<i4")
+        for tensor, at in self._scales.parts(start, steps.size):
+            _round(steps[at], self._scales.shift(tensor), words[at])
+        return words
 
 
 class Widened:
@@ -121,3 +157,23 @@ class Widened:
             scales.following(tensor, peak // present, has_wrapped=tensor in wrapped)
             for tensor, peak in enumerate(self._peaks)
         )
+
+
+def _round(steps: Int32s, shift: int, words: Int32s) -> None:
+    """Replace random `words` by `(steps + noise) / 2^shift`, rounded stochastically. Zero steps get no noise.
+
+    The high half of each word chooses the noise, and the low half rounds.
+    """
+    noise = _noise_table(shift).take(words.view("<u2")[1::2])
+    noise *= steps != 0
+    words &= (1 << shift) - 1
+    words += noise
+    words += steps
+    words >>= shift
+
+
+@cache
+def _noise_table(shift: int) -> Int32s:
+    """2^16 equally likely values of the noise, in weighted steps."""
+    half = np.rint([_NOISE.inv_cdf((at + 0.5) / (1 << 16)) * (1 << shift) for at in range(1 << 15)])
+    return np.concatenate([half, -half]).astype(np.int32)

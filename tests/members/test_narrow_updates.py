@@ -1,4 +1,4 @@
-"""A secure job with 16 bits on whole members, from its file to its continuation."""
+"""A secure job with 12 bits on whole members, from its file to its continuation."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ from tests.members.test_simulation import network_job, tables
 pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
 
 WAIT_S = 120
-JOB = network_job({"kind": "mlp", "hidden": [48, 32]}, aggregation={"secure": "auto", "bits": 16}, rounds=6)
+JOB = network_job({"kind": "mlp", "hidden": [48, 32]}, aggregation={"secure": "auto", "bits": 12}, rounds=6)
 TRAINING = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1}
 JOB["recipe"] |= {"held_out": False, "training": TRAINING}
 
@@ -26,8 +26,6 @@ def parameters(file):
     return np.frombuffer(open_model(file)[1], "<f4")
 
 
-# The scales start at max_update, so the first rounds are coarse.
-@pytest.mark.filterwarnings("ignore:.*Rounding to 16 bits:UserWarning")
 async def test_a_job_matches_the_simulator_and_its_continuation_survives_dropouts(tmp_path):
     (file := tmp_path / "job.json").write_text(json.dumps(JOB | {"deadline_ms": 3_000}))
     data = dict(zip(("m1", "m2", "m3", "m4"), tables(tmp_path, 4), strict=True))
@@ -67,10 +65,10 @@ async def test_a_job_matches_the_simulator_and_its_continuation_survives_dropout
         details = await client.jobs.get(second.id)
 
     assert "secure aggregation is on" in first.notes[0]
-    assert dict(describe_terms(details))["Aggregation"] == "fedavg, 16-bit updates, max_update 4"
+    assert dict(describe_terms(details))["Aggregation"] == "fedavg, 12-bit updates, max_update 4"
     assert ["m1", "m2", "m3"] in contributors
     assert contributors[-1] == ["m1", "m2", "m4"]
-    assert max(update_scales(continued)) > 3
+    assert min(update_scales(continued)) > 0
     plain = {"aggregation.secure": False, "aggregation.bits": None}
     for settings in ({}, plain):
         simulated = await asyncio.to_thread(lepton.simulate, file, data, settings=settings, quiet=True)
