@@ -21,7 +21,8 @@ import asyncio
 import shutil
 import statistics
 import time
-from collections.abc import AsyncIterator
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -135,17 +136,35 @@ async def measure_bare(root: Path, values: int) -> dict[str, float]:
 
 
 async def measure_job(
-    root: Path, kind: str, members: int, values: int, count: int, *, code: Path = ROOT, links: Namespaces | None = None
+    root: Path,
+    kind: str,
+    members: int,
+    values: int,
+    count: int,
+    *,
+    code: Path = ROOT,
+    links: Namespaces | None = None,
+    skipped: int = 0,
 ) -> dict[str, float]:
-    """Run `count` rounds of one of the `exchange.KINDS`. CPU time and traffic are per member and round."""
+    """Measure `count` rounds of one of the `exchange.KINDS`, after the `skipped` ones.
+
+    CPU time and traffic are per member and round.
+    """
     progress(f"{kind} job of {members} members, with the code in {code}")
-    orgs, raw = [org_name(index) for index in range(members)], {}
-    async with _linked(root, members, values, code, links) as crew:
-        crew.tell({"job": kind, "rounds": count})
-        rounds = await _conduct(crew, members, count)
+    orgs = [org_name(index) for index in range(members)]
+    totals: list[dict[str, float]] = [defaultdict(float)]
+
+    def count_traffic(ended: _Round) -> None:
+        sent = {"sent_mb": ended.mean("sent_bytes")}
         if links is not None:
-            raw["tcp_mb"] = statistics.fmean(map(links.tcp_bytes, orgs)) / count / 1e6
-            raw["ethernet_mb"] = statistics.fmean(map(links.ethernet_bytes, orgs)) / count / 1e6
+            sent["tcp_mb"] = statistics.fmean(map(links.tcp_bytes, orgs))
+            sent["ethernet_mb"] = statistics.fmean(map(links.ethernet_bytes, orgs))
+        totals.append(sent)
+
+    async with _linked(root, members, values, code, links) as crew:
+        crew.tell({"job": kind, "rounds": skipped + count})
+        rounds = (await _conduct(crew, members, skipped + count, count_traffic))[skipped:]
+    raw = {name: (total - totals[skipped][name]) / count / 1e6 for name, total in totals[-1].items()}
     if waits := [one.next_training - one.started for one in rounds if one.next_training]:
         raw["until_next_training_s"] = statistics.median(waits)
     return raw | {
@@ -154,7 +173,6 @@ async def measure_job(
         "round_max_s": max(one.seconds for one in rounds),
         "until_all_committed_s": statistics.median(one.committed - one.started for one in rounds),
         "cpu_s": statistics.median(one.mean("cpu_s") for one in rounds),
-        "sent_mb": rounds[-1].mean("sent_bytes") / count / 1e6,
         "peak_above_idle_mb": max(report["peak_bytes"] for report in rounds[-1].reports) / 1e6,
     }
 
@@ -173,7 +191,7 @@ async def _linked(
     shutil.rmtree(folder)
 
 
-async def _conduct(crew: Crew, members: int, count: int) -> list[_Round]:
+async def _conduct(crew: Crew, members: int, count: int, on_end: Callable[[_Round], None]) -> list[_Round]:
     """Relay transactions in one order until all rounds are over, and time each."""
     rounds = [_Round() for _ in range(count + 1)]
     crew.tell({"train": 1})
@@ -195,6 +213,7 @@ async def _conduct(crew: Crew, members: int, count: int) -> list[_Round]:
                 rounds[number].reports.append(message)
                 if len(rounds[number].reports) == members:
                     progress(f"round {number} of {count}: {rounds[number].seconds:.1f} s")
+                    on_end(rounds[number])
                     crew.tell({"train": number + 1})
             case {"error": str(error)}:
                 raise ClusterError(f"{org_name(index)} failed: {error}")

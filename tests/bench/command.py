@@ -6,6 +6,8 @@ import os
 import shutil
 import sys
 import time
+from collections.abc import Awaitable, Callable
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -19,14 +21,18 @@ from tests.bench.isolated import measure_isolated
 from tests.bench.metrics import Metric, as_json, describe_machine, machine, median_of, results_file, save_json
 from tests.bench.parts import PARTS, SECONDS_MAX, Place, chosen_parts, part_names
 from tests.bench.progress import progress
+from tests.bench.tcp import chosen_tcp
 from tests.bench.trees import TABLE
+
+Measure = Callable[[str, int, argparse.Namespace], Awaitable[list[Metric]]]
+"""Takes the metrics of a part's numbered run."""
 
 
 def main(description: str) -> None:
     """Parse the options and run; exit code 0 only when every part that can run here gave its metrics."""
     options = _options(description)
     try:
-        sys.exit(asyncio.run(until_signalled(_run(options), "bench")))
+        sys.exit(asyncio.run(until_signalled(_run(options, _measure), "bench")))
     except TimeoutError:
         sys.exit(f"bench: a part did not finish within {SECONDS_MAX} s; is something else running on this machine?")
     except EXPLAINED as error:
@@ -54,31 +60,42 @@ def _options(description: str) -> argparse.Namespace:
     return options
 
 
-async def _run(options: argparse.Namespace) -> int:
+async def _run(options: argparse.Namespace, measure: Measure) -> int:
     console, taken_on = Console(highlight=False, markup=False), machine()
     path = options.json or results_file("-".join(options.parts[:3]) or "all")
     unfinished = list(dict.fromkeys(part for name in options.parts or [None] for part in chosen_parts(name)))
-    found: list[Metric] = []
+    medians: dict[str, list[Metric]] = {}
     report: dict[str, Any] = {"runs": {}, "seconds": {}, "skipped": {}, "unfinished": unfinished}
+    if set(unfinished) & set(chosen_parts("wan")) and (tcp := chosen_tcp()) is not None:
+        report["wan_tcp"] = asdict(tcp)
+        console.print(f"wan uses {tcp.congestion_control}, with tcp_slow_start_after_idle={tcp.slow_start_after_idle}")
+
+    def save() -> None:
+        metrics = [metric for part in medians.values() for metric in part]
+        save_json(path, as_json(metrics, taken_on) | report)
+
     console.print(f"{describe_machine(taken_on)}\nsaving results to {path}", soft_wrap=True)
-    while True:
-        save_json(path, as_json(found, taken_on) | report)
-        if not unfinished:
-            return 0
-        name = unfinished.pop(0)
+    save()
+    for name in tuple(unfinished):
         if (reason := PARTS[name].why_skipped()) is not None:
             report["skipped"][name] = reason
             console.print(f"skipping {name}: {reason}", soft_wrap=True)
-            continue
-        console.print(f"measuring {name}: {', '.join(PARTS[name].metrics)}", soft_wrap=True)
-        since = time.monotonic()
-        runs = [await _measure(name, number, options) for number in range(1, options.runs + 1)]
-        report["seconds"][name] = round((time.monotonic() - since) / options.runs)
-        by_metric = list(zip(*runs, strict=True))
-        report["runs"] |= {each[0].name: [metric.value for metric in each] for each in by_metric}
-        medians = list(map(median_of, by_metric))
-        _show(console, medians)
-        found += medians
+        else:
+            console.print(f"measuring {name}: {', '.join(PARTS[name].metrics)}", soft_wrap=True)
+            since = time.monotonic()
+            runs = []
+            for number in range(1, options.runs + 1):
+                runs.append(await measure(name, number, options))
+                by_metric = list(zip(*runs, strict=True))
+                medians[name] = list(map(median_of, by_metric))
+                report["runs"] |= {each[0].name: [metric.value for metric in each] for each in by_metric}
+                report["seconds"][name] = round((time.monotonic() - since) / number)
+                # A later run may fail.
+                save()
+            _show(console, medians[name])
+        unfinished.remove(name)
+        save()
+    return 0
 
 
 async def _measure(name: str, run: int, options: argparse.Namespace) -> list[Metric]:

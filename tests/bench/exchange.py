@@ -70,7 +70,7 @@ KINDS = {
     "eight_bit": Aggregation(bits=8),
     "sixteen_bit": Aggregation(bits=16),
     "secure": Aggregation(secure=True, max_update_billionths=4 * 10**9),
-    "secure_16_bit": Aggregation(secure=True, bits=16, max_update_billionths=4 * 10**9),
+    "secure_12_bit": Aggregation(secure=True, bits=12, max_update_billionths=4 * 10**9),
     "trimmed": Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24),
 }
 CHANGE_VALUES = 100_003

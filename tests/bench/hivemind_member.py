@@ -15,8 +15,9 @@ import hivemind
 import numpy as np
 import torch
 from hivemind.averaging.control import AveragingStage
-from hivemind.compression import Float16Compression, NoCompression
+from hivemind.compression import Float16Compression, NoCompression, Uniform8BitQuantization
 
+COMPRESSIONS = {32: NoCompression, 16: Float16Compression, 8: Uniform8BitQuantization}
 KNOWN_PEERS_ONLY = {
     "use_ipfs": False,
     "use_relay": False,
@@ -27,6 +28,7 @@ KNOWN_PEERS_ONLY = {
 }
 TENSOR_VALUES = 1 << 20
 """hivemind applies the average tensor by tensor, so a single large one would cost it time and memory."""
+MATCHMAKING_S_MAX = 60
 STEP_S_MAX = 300
 POLL_S = 0.01
 
@@ -36,7 +38,7 @@ class Peer:
 
     def __init__(self, index: int, values: int, changes: np.ndarray, host: str, bits: int, opened: ExitStack) -> None:
         self._host = host
-        self._compression = Float16Compression() if bits == 16 else NoCompression()
+        self._compression = COMPRESSIONS[bits]()
         self._index = index
         self._values = values
         self._changes = changes
@@ -62,19 +64,21 @@ class Peer:
         return [str(address) for address in dht.get_visible_maddrs()]
 
     def train(self, number: int) -> None:
-        """Change the exact model of the previous round, and wait until the group has formed."""
+        """Change the exact model of the previous round, and wait until matchmaking has ended."""
         for values, trained in self._beside(self._exact(number - 1) + self._changes[self._index]):
             values[:] = trained
-        self._step = self._averager.step(timeout=STEP_S_MAX, require_trigger=True, wait=False)
-        while self._step.stage is not AveragingStage.AWAITING_TRIGGER:
-            if self._step.done():
-                raise RuntimeError("hivemind formed no group") from self._step.exception()
+        # The conductor repeats a failed round for all peers. One that retried alone would find no group.
+        self._step = self._averager.step(
+            timeout=MATCHMAKING_S_MAX, allow_retries=False, require_trigger=True, wait=False
+        )
+        while self._step.stage is not AveragingStage.AWAITING_TRIGGER and not self._step.done():
             time.sleep(POLL_S)
 
-    def average(self, _number: int) -> float:
-        """Run the all-reduce, and return when it ended."""
+    def average(self, _number: int) -> float | None:
+        """Run the all-reduce, and return when it ended. None if it failed, or if matchmaking found no group."""
         self._step.allow_allreduce()
-        self._step.result(STEP_S_MAX)
+        if self._step.exception(STEP_S_MAX) is not None:
+            return None
         return time.monotonic()
 
     def check(self, number: int) -> float:

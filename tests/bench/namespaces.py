@@ -19,6 +19,7 @@ from typing import Self
 import psutil
 
 from node.app.practice.processes import ClusterError, ended_well
+from tests.bench.tcp import SYSCTLS, TcpSettings
 
 PROGRAMS = {
     "ip": "iproute2",
@@ -55,11 +56,12 @@ class Shape:
 class Namespaces:
     """One network namespace for each member, in a `with` statement. Addresses are 10.77.0.1, 10.77.0.2, ..."""
 
-    def __init__(self, members: Sequence[str], folder: Path, shape: Shape) -> None:
-        """`folder` is for the sockets and logs of what delays the packets."""
+    def __init__(self, members: Sequence[str], folder: Path, shape: Shape, tcp: TcpSettings | None = None) -> None:
+        """`folder` is for the sockets and logs of what delays the packets. Without `tcp`, the defaults apply."""
         self._members = tuple(members)
         self._folder = folder
         self._shape = shape
+        self._tcp = tcp
         self._core = f"lepton-{os.getpid()}"
         self._has_wires = bool(shape.delay_ms or shape.loss_percent)
         self._hubs: list[subprocess.Popen[bytes]] = []
@@ -134,6 +136,8 @@ class Namespaces:
         _run(*self.enter(member), "ip", "link", "set", "lo", "up")
         _run(*self.enter(member), "ip", "address", "add", f"{self.address(member)}/24", "dev", "eth0")
         _run(*self.enter(member), "ip", "link", "set", "eth0", "up")
+        if self._tcp is not None:
+            self._set_tcp(member, self._tcp)
         if not self._has_wires:
             self._in_core("ip", "link", "set", f"cable{number}", "master", "bridge", "up")
             return
@@ -146,6 +150,13 @@ class Namespaces:
         hub = ["vde_switch", "--hub", "--tap", f"near{number}", "--sock", str(self._folder / f"hub{number}")]
         self._hubs.append(self._start(hub))
         _wait_for(self._folder / f"hub{number}" / "ctl")
+
+    def _set_tcp(self, member: str, tcp: TcpSettings) -> None:
+        # The route has the algorithm, because a namespace's sysctl takes only those that the host allows to all users.
+        route = ["10.77.0.0/24", "dev", "eth0", "congctl", tcp.congestion_control]
+        _run(*self.enter(member), "ip", "route", "replace", *route)
+        slow_start = SYSCTLS / "tcp_slow_start_after_idle"
+        _run(*self.enter(member), "tee", str(slow_start), said=str(tcp.slow_start_after_idle))
 
     def _wire(self, number: int) -> subprocess.Popen[bytes]:
         # A packet passes two delay lines on its way, its sender's and its receiver's.

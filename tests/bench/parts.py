@@ -8,7 +8,7 @@ from pathlib import Path
 
 from node.app.practice.plan import read_scenario
 from node.base.sandbox.sandbox import why_not
-from tests.bench import compute, consortium, large_model, sixteen_bits
+from tests.bench import compute, consortium, large_model, narrow_accuracy
 from tests.bench.averaging import (
     AVERAGING_METRICS,
     PEAK_KINDS,
@@ -143,9 +143,9 @@ def _attacks(scenario: str) -> Benchmark:
 
 def _accuracy(model: str, measure: Callable[[Path, int], list[Metric]]) -> Benchmark:
     return Benchmark(
-        (f"{model}_accuracy_loss_16_bits",),
+        (f"{model}_accuracy_loss_12_bits",),
         lambda place: asyncio.to_thread(measure, place.root, place.count),
-        sixteen_bits.SEEDS,
+        narrow_accuracy.SEEDS,
         on_request=True,
     )
 
@@ -295,9 +295,9 @@ PARTS: Mapping[str, Benchmark] = {
     # The only table whose model is large enough for 8-bit leaves.
     "privacy-flights": _privacy("flights", ENCODING_METRICS),
     "privacy-visits": Benchmark(UNIT_METRICS, lambda place: measure_units(place.root), on_request=True),
-    "accuracy-cnn": _accuracy("cnn", sixteen_bits.measure_cnn),
-    "accuracy-lora": _accuracy("lora", sixteen_bits.measure_lora),
-    "segmentation": _accuracy("segmentation", sixteen_bits.measure_segmentation),
+    "accuracy-cnn": _accuracy("cnn", narrow_accuracy.measure_cnn),
+    "accuracy-lora": _accuracy("lora", narrow_accuracy.measure_lora),
+    "segmentation": _accuracy("segmentation", narrow_accuracy.measure_segmentation),
     "sharing-rules": Benchmark(("decisions_per_s",), lambda place: measure_rulings()),
     "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),

@@ -8,7 +8,8 @@ hivemind's clock starts when every peer holds its new model and the group has fo
 consensus is not for Lepton. It stops when all have the average in memory, which is then compared with the exact one.
 hivemind commits to nothing, verifies nothing and writes nothing to disk; Lepton's time includes all three. A peer
 that misses part of the average keeps its own values there and reports success. Such a round is repeated, and counted
-in `hivemind_wrong_rounds` instead of timed.
+in `hivemind_wrong_rounds` instead of timed. So is a round in which a peer finds no group or reports another error, in
+`hivemind_failed_rounds`.
 
 Times are medians over the same number of rounds. Memory is the largest of any member above idle, and includes the
 model. For hivemind it is the sum of the peaks of the averager, the DHT node and the libp2p daemon.
@@ -19,6 +20,7 @@ import statistics
 import time
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import psutil
@@ -36,13 +38,14 @@ PEERS_METRICS = (
     "averaging_over_hivemind",
     "averaging_cpu_over_hivemind",
     "secure_over_hivemind",
-    "secure_16_over_hivemind",
     "plain_16_over_hivemind_16",
 )
 MEMBER_MODULE = "tests.bench.hivemind_member"
-ERROR_MAX = {32: 1e-5, 16: 1e-2}
+ERROR_MAX = {32: 1e-5, 16: 1e-2, 8: 0.1}
 """By width. Rounding stays below this. A missing contribution would be off by about 0.25."""
 WRONG_ROUNDS_MAX = 25
+FAILED_ROUNDS_MAX = 5
+"""Each can take a minute of matchmaking."""
 
 Members = Sequence[Sequence[psutil.Process]]
 """The processes of each peer."""
@@ -53,14 +56,12 @@ async def measure_peers(root: Path, *, values: int = VALUES) -> list[Metric]:
     peer = await measure_hivemind(root, values, ROUNDS)
     plain = await measure_job(root, "plain", MEMBERS, values, ROUNDS)
     secure = await measure_job(root, "secure", MEMBERS, values, ROUNDS)
-    secure_16 = await measure_job(root, "secure_16_bit", MEMBERS, values, ROUNDS)
     plain_16 = await measure_job(root, "sixteen_bit", MEMBERS, values, ROUNDS)
     peer_16 = await measure_hivemind(root, values, ROUNDS, bits=16)
     return [
         _time_ratio("averaging_over_hivemind", plain, peer),
         ratio("averaging_cpu_over_hivemind", plain["cpu_s"], peer["hivemind_cpu_s"], plain | peer),
         _time_ratio("secure_over_hivemind", secure, peer),
-        _time_ratio("secure_16_over_hivemind", secure_16, peer),
         _time_ratio("plain_16_over_hivemind_16", plain_16, peer_16),
     ]
 
@@ -87,7 +88,7 @@ async def measure_hivemind(
         # The worker itself only stands in for training. The model is in shared memory, and counts in the averager.
         members = [psutil.Process(pid).children(recursive=True) for pid in crew.pids]
         idle = [sum(reset_peak(process) - _code_bytes(process) for process in processes) for processes in members]
-        rounds, wrong = await _correct_rounds(crew, members, count, bits)
+        rounds, wrong, failed = await _correct_rounds(crew, members, count, bits)
         peaks = [sum(peak_bytes(process) - _code_bytes(process) for process in processes) for processes in members]
     seconds, cpu_s = zip(*rounds, strict=True)
     return {
@@ -95,6 +96,7 @@ async def measure_hivemind(
         "hivemind_min_s": min(seconds),
         "hivemind_max_s": max(seconds),
         "hivemind_wrong_rounds": wrong,
+        "hivemind_failed_rounds": failed,
         "hivemind_cpu_s": statistics.median(cpu_s),
         "hivemind_peak_above_idle_mb": max(peak - before for peak, before in zip(peaks, idle, strict=True)) / 1e6,
     }
@@ -102,30 +104,40 @@ async def measure_hivemind(
 
 async def _correct_rounds(
     crew: Crew, members: Members, count: int, bits: int = 32
-) -> tuple[list[tuple[float, float]], int]:
-    """The times of `count` rounds with the right average, and the number of other rounds."""
-    rounds, wrong = [], 0
+) -> tuple[list[tuple[float, float]], int, int]:
+    """The times of `count` rounds with the right average, and the numbers of wrong and of failed rounds."""
+    rounds: list[tuple[float, float]] = []
+    wrong = 0
+    failed = 0
     while len(rounds) < count:
         number = len(rounds) + 1
         times = await _round(crew, number, members)
+        if times is None:
+            failed += 1
+            if failed == FAILED_ROUNDS_MAX:
+                raise ClusterError(f"hivemind found no group or failed in {failed} rounds; see hivemind.log")
+            progress(f"round {number} of {count}: hivemind found no group or failed; repeating it")
+            continue
         progress(f"round {number} of {count}: {times[0]:.1f} s")
         errors = await _ask(crew, "check", number)
         if all(error <= ERROR_MAX[bits] for error in errors):
             rounds.append(times)
         elif (wrong := wrong + 1) == WRONG_ROUNDS_MAX:
             raise ClusterError(f"hivemind's average was wrong in {wrong} rounds; in the last, by up to {errors}")
-    return rounds, wrong
+    return rounds, wrong, failed
 
 
-async def _round(crew: Crew, number: int, members: Members) -> tuple[float, float]:
-    """The wall time of one all-reduce, and its CPU time per member."""
+async def _round(crew: Crew, number: int, members: Members) -> tuple[float, float] | None:
+    """The wall time of one all-reduce, and its CPU time per member. None if it failed at any peer."""
     await _ask(crew, "train", number)
     cpu_s, started = _cpu_s(members), time.monotonic()
-    seconds = max(await _ask(crew, "average", number)) - started
-    return seconds, _cpu_s(members) - cpu_s
+    ended = await _ask(crew, "average", number)
+    if None in ended:
+        return None
+    return max(ended) - started, _cpu_s(members) - cpu_s
 
 
-async def _ask(crew: Crew, word: str, number: int) -> list[float]:
+async def _ask(crew: Crew, word: str, number: int) -> list[Any]:
     crew.tell({word: number})
     return [message[word] for message in await crew.gather(word)]
 

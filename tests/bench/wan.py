@@ -2,7 +2,8 @@
 
 `round_delays`: how many times a training round waits for a message to cross the network. The same small job is trained
 with 50 and with 150 ms one way; the difference between the rounds' medians, over those 100 ms. So what is computed
-meanwhile does not count.
+meanwhile does not count. That job's messages fit in TCP's initial window. The raw `medium_round_p50_ms` is a round of
+270,000 values at 50 ms, which also waits for the window to grow, and so depends on the settings in `tcp.py`.
 
 `big_model_over_minimum`: a training round of 4.2 million values at 30 Mbit/s and 25 ms, less the time of the training
 alone, over what the links need: in the best all-reduce each of n members sends 2(n - 1)/n of the model, in float32.
@@ -32,6 +33,7 @@ from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import TrainingRound
 from tests.bench.metrics import Metric, ratio
 from tests.bench.namespaces import Namespaces, Shape
+from tests.bench.tcp import chosen_tcp
 from tests.bench.training import read_records, round_seconds, train_baseline, train_federated
 
 PORT = 7400
@@ -39,6 +41,7 @@ FAR, FARTHER = Shape(delay_ms=50), Shape(delay_ms=150)
 NEAR = Shape(delay_ms=25)
 SLOW = Shape(delay_ms=25, rate_mbit=30)
 ROUNDS = 12
+MEDIUM_MODEL = {"kind": "mlp", "hidden": [512, 512]}
 BIG_ROUNDS = 4
 BIG_MODEL = {"kind": "mlp", "hidden": [2048, 2048]}
 VALUE_BITS = 32
@@ -93,7 +96,7 @@ async def far_apart(root: Path, shape: Shape, model: Mapping[str, object] | None
         scenario.recipe["model"] = model
         scenario.recipe["training"] |= {"epochs": 1}
     await asyncio.to_thread(write_job, scenario, root, 0)
-    with Namespaces([share.org for share in shares], root, shape) as links:
+    with Namespaces([share.org for share in shares], root, shape, chosen_tcp()) as links:
         cluster = FarApart(root, links, shares)
         try:
             await asyncio.to_thread(cluster.found_apart)
@@ -110,8 +113,17 @@ async def measure_delays(root: Path) -> list[Metric]:
         cluster.links.shape(FARTHER)
         _, farther = await cluster.train(ROUNDS)
     far_ms, farther_ms = (1000 * statistics.median(round_seconds(records)) for records in (far, farther))
-    raw = {"far_round_p50_ms": far_ms, "farther_round_p50_ms": farther_ms}
+    medium_ms = await _medium_round_ms(root / "medium")
+    raw = {"far_round_p50_ms": far_ms, "farther_round_p50_ms": farther_ms, "medium_round_p50_ms": medium_ms}
     return [ratio("round_delays", farther_ms - far_ms, FARTHER.delay_ms - FAR.delay_ms, raw)]
+
+
+async def _medium_round_ms(root: Path) -> float:
+    await asyncio.to_thread(root.mkdir)
+    async with far_apart(root, FAR, MEDIUM_MODEL) as cluster:
+        await cluster.link()
+        _, records = await cluster.train(ROUNDS)
+    return 1000 * statistics.median(round_seconds(records))
 
 
 async def measure_big_model(root: Path) -> list[Metric]:

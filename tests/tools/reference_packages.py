@@ -14,7 +14,8 @@ REQUIREMENTS = {
     "statistics": ("statsmodels>=0.14", "lifelines>=0.30"),
     "trees": (f"{_XGBOOST}>=3.1", "shap>=0.50", "pandas>=2.2"),
     "history": ("pandas>=2.2",),
-    "hivemind": ("hivemind==1.1.12",),
+    # Its 8-bit quantization converts an array to a scalar, which later versions of NumPy refuse.
+    "hivemind": ("hivemind==1.1.12", "numpy<2.4"),
     "linkage": ("openmined-psi==2.0.6",),
     "lora": ("transformers==5.27.1", "peft==0.22.0", "accelerate==1.16.0"),
     "segmentation": ("monai==1.6.2", "nibabel==5.5.0"),

@@ -17,7 +17,7 @@ from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.ledger.contracts.training import Phase, TrainingRound
 from tests.bench.averaging import BARE_ROUNDS, ROUNDS, VALUES
 from tests.bench.bare import _chunks
-from tests.bench.command import _run
+from tests.bench.command import _measure, _run
 from tests.bench.consensus import ORGS, TRANSACTION_BYTES, registration, transaction_bytes
 from tests.bench.crew import Crew
 from tests.bench.disk import copy_seconds, sync_seconds
@@ -28,6 +28,7 @@ from tests.bench.peers import _correct_rounds
 from tests.bench.rulings import measure_rulings
 from tests.bench.scenarios import classifier_scenarios
 from tests.bench.syncs import count_syncs
+from tests.bench.tcp import TcpSettings, chosen_tcp
 from tests.bench.traffic import _messages_per_block, ideal_messages
 from tests.bench.training import round_seconds
 
@@ -136,9 +137,9 @@ def test_the_parts_give_the_figures_that_were_promised():
         **{f"privacy-{name}-attacks": (f"{name}_trimmed_worst_auc",) for name in ("heart", "credit", "drives")},
         "privacy-visits": tuple(f"{unit}_auc_{count}_persons" for count in (100, 1000) for unit in ("row", "person")),
         "sharing": ("add_over_crypto", "fetch_over_stream", "resident_mb"),
-        "accuracy-cnn": ("cnn_accuracy_loss_16_bits",),
-        "accuracy-lora": ("lora_accuracy_loss_16_bits",),
-        "segmentation": ("segmentation_accuracy_loss_16_bits",),
+        "accuracy-cnn": ("cnn_accuracy_loss_12_bits",),
+        "accuracy-lora": ("lora_accuracy_loss_12_bits",),
+        "segmentation": ("segmentation_accuracy_loss_12_bits",),
         "sharing-rules": ("decisions_per_s",),
         "averaging": (
             "averaging_over_stream",
@@ -151,10 +152,16 @@ def test_the_parts_give_the_figures_that_were_promised():
             "averaging_over_hivemind",
             "averaging_cpu_over_hivemind",
             "secure_over_hivemind",
-            "secure_16_over_hivemind",
             "plain_16_over_hivemind_16",
         ),
-        "link": ("secure_bytes_per_value", "secure_over_hivemind_at_100_mbit"),
+        "link": (
+            "secure_bytes_per_value",
+            "secure_narrow_over_full",
+            "secure_narrow_over_hivemind",
+            "secure_narrow_over_hivemind_16",
+            "secure_narrow_over_hivemind_8",
+            "secure_narrow_over_full_on_loopback",
+        ),
         **{f"peak-{kind}": (f"{kind}_peak_above_previous_mb",) for kind in ("plain", "secure", "trimmed")},
         "peak-eight-bit": ("eight_bit_peak_above_previous_mb",),
         **{f"scaling-{n}-{kind}": (f"{kind}_{n}_members_s",) for kind in ("plain", "secure") for n in (4, 8, 16)},
@@ -251,11 +258,38 @@ def test_without_bubblewrap_a_part_that_needs_it_is_skipped_with_the_reason(monk
     monkeypatch.setenv("PATH", str(tmp_path))
     options = Namespace(parts=["training-mlp"], json=tmp_path / "figures.json", count=1)
 
-    assert asyncio.run(_run(options)) == 0
+    assert asyncio.run(_run(options, _measure)) == 0
 
     reason = "its program runs in the sandbox, and bubblewrap is not installed"
     assert f"skipping training-mlp: {reason}" in capsys.readouterr().out
     assert json.loads(options.json.read_text())["skipped"] == {"training-mlp": reason}
+
+
+async def test_finished_runs_are_saved_when_a_later_one_fails(tmp_path):
+    async def measure(_name, run, _options):
+        if run == 3:
+            raise ClusterError("no group")
+        return [Metric("x", float(run))]
+
+    options = Namespace(parts=["peers"], json=tmp_path / "figures.json", runs=3)
+
+    with pytest.raises(ClusterError, match="no group"):
+        await _run(options, measure)
+
+    saved = json.loads(options.json.read_text())
+    assert (saved["runs"], saved["figures"], saved["unfinished"]) == ({"x": [1, 2]}, {"x": 1.5}, ["peers"])
+
+
+def test_wan_selects_only_a_congestion_control_that_the_kernel_has_loaded(monkeypatch, tmp_path):
+    (tmp_path / "tcp_congestion_control").write_text("cubic\n")
+    (tmp_path / "tcp_available_congestion_control").write_text("reno cubic\n")
+    monkeypatch.setenv("TCP_SLOW_START_AFTER_IDLE", "0")
+
+    monkeypatch.setenv("TCP_CONGESTION", "reno")
+    assert chosen_tcp(tmp_path) == TcpSettings("reno", 0)
+    monkeypatch.setenv("TCP_CONGESTION", "bbr")
+    with pytest.raises(ClusterError, match="this kernel has only: reno, cubic"):
+        chosen_tcp(tmp_path)
 
 
 def test_runs_give_the_median_of_the_value_and_of_each_raw_number():
@@ -283,10 +317,16 @@ async def test_workers_use_sha_extensions_unless_they_are_masked(monkeypatch, tm
 
 SCRIPTED_PEER = """
 import itertools, json, sys, time
-errors = itertools.cycle(map(float, sys.argv[1:]))
+errors = itertools.cycle(sys.argv[1:])
 for line in sys.stdin:
     (word,) = json.loads(line)
-    print(json.dumps({word: next(errors) if word == "check" else time.monotonic()}), flush=True)
+    if word == "train":
+        error = next(errors)
+    if error == "no group":
+        answer = None
+    else:
+        answer = float(error) if word == "check" else time.monotonic()
+    print(json.dumps({word: answer}), flush=True)
 """
 
 
@@ -297,15 +337,16 @@ async def rounds_with_errors(folder, *errors):
         return await _correct_rounds(crew, [[]], ROUNDS)
 
 
-async def test_a_round_with_a_wrong_average_is_counted_instead_of_timed(tmp_path):
-    rounds, wrong = await rounds_with_errors(tmp_path, "0.25", "nan", *["1e-7"] * ROUNDS)
+async def test_a_round_with_a_wrong_average_or_no_group_is_counted_instead_of_timed(tmp_path):
+    rounds, wrong, failed = await rounds_with_errors(tmp_path, "0.25", "no group", "nan", *["1e-7"] * ROUNDS)
 
-    assert (len(rounds), wrong) == (ROUNDS, 2)
+    assert (len(rounds), wrong, failed) == (ROUNDS, 2, 1)
 
 
-async def test_a_peer_whose_average_is_always_wrong_fails_the_benchmark(tmp_path):
-    with pytest.raises(ClusterError, match="hivemind's average was wrong"):
-        await rounds_with_errors(tmp_path, "0.25")
+@pytest.mark.parametrize(("error", "message"), [("0.25", "average was wrong"), ("no group", "found no group")])
+async def test_a_peer_that_never_gets_the_average_fails_the_benchmark(tmp_path, error, message):
+    with pytest.raises(ClusterError, match=message):
+        await rounds_with_errors(tmp_path, error)
 
 
 def test_syncs_are_those_of_votes_and_blocks_without_checkpoints():
