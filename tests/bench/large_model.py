@@ -27,8 +27,8 @@ TENSOR_VALUES = TENSOR_MB * 250_000
 ORGS = PROPOSER, VICTIM, THIRD = "east", "north", "west"
 SHIFTS = {PROPOSER: 0.01, VICTIM: 0.02, THIRD: 0.06}
 ROUNDS = 2
-ERROR_MAX = 1e-6
-"""Without any one update, the error would be thousands of times larger."""
+ERROR_MAX = 0.002
+"""For each tensor's root mean square, since round 2 has 12 bits. A missing update would cause at least 0.005."""
 SAMPLE_S = 0.05
 POLL_S = 0.2
 TERMS = f"""\
@@ -156,7 +156,7 @@ def _largest_error(model: str, tensors: int) -> float:
             expected = np.linspace(-1, index / tensors, TENSOR_VALUES)
             for _ in range(ROUNDS):
                 expected = sum(expected * (1 - shift) + shift for shift in SHIFTS.values()) / len(SHIFTS)
-            errors.append(np.abs(file.get_tensor(str(index)) - expected).max())
+            errors.append(np.sqrt(np.mean(np.square(file.get_tensor(str(index)) - expected))))
     return float(np.max(errors))
 
 

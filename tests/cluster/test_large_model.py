@@ -125,7 +125,7 @@ def write_job(folder, width):
         "model": {"kind": "program", "file": "program.py", "config": {"width": width}},
         "training": {"epochs": 1, "batch_rows": ROWS, "optimiser": "sgd", "learning_rate": LEARNING_RATE},
     }
-    aggregation = {"secure": True, "max_update": MAX_UPDATE}
+    aggregation = {"secure": True, "bits": 32, "max_update": MAX_UPDATE}
     job = {"name": "large", "purpose": "tests", "rounds": ROUNDS, "aggregation": aggregation, "recipe": recipe}
     (folder / "job.json").write_text(json.dumps(job))
     return folder / "job.json"
