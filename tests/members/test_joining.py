@@ -30,6 +30,13 @@ def introduced(member):
     return [card.body.org for card in stored.introduction.cards]
 
 
+async def add_blocks_between_snapshots(cluster, member, count, every=5):
+    """A member skips a snapshot while it writes the previous one, so wait until that has pruned the chain."""
+    for _ in range(count):
+        await cluster.until(lambda: member.up.store.chain.base() >= (member.height - 1) // every * every - 1)
+        await add_blocks(member, 1)
+
+
 async def test_newcomer_joins_after_the_founder_has_left_and_the_keys_were_rotated():
     async with Cluster(["north"], parameters=QUICK_ROUNDS) as cluster:
         await grow_to(cluster, "east", inviter="north")
@@ -59,12 +66,12 @@ async def test_newcomer_joins_pruned_members_by_a_snapshot(blocks_after_invite):
         await grow_to(cluster, "east", inviter="north")
         await leave(cluster, "north")
         east = cluster["east"]
-        await add_blocks(east, 16 - east.height)
+        await add_blocks_between_snapshots(cluster, east, 16 - east.height)
         await cluster.until(lambda: east.up.store.chain.base() == 14)
         async with inviting(cluster, "east") as invite:
             await apply(cluster, "west", invite)
         await admit(cluster, "west", by=["east"])
-        await add_blocks(east, blocks_after_invite)
+        await add_blocks_between_snapshots(cluster, east, blocks_after_invite)
         newest = east.height // 5 * 5
         await cluster.until(lambda: east.up.store.chain.base() == newest - 1)
 
