@@ -55,7 +55,10 @@ async def test_selects_any_round_by_the_exact_weighted_mean(tmp_path, best, opti
     if not options or "length" in options:
         learners = [member.learner for member in world.members.values()]
         changes = [np.mean([one.update(number) for one in learners], axis=0) for number in range(1, best + 1)]
-        np.testing.assert_allclose(np.frombuffer(open_model(model)[1], "<f4"), sum(changes), atol=2e-3)
+        errors = np.frombuffer(open_model(model)[1], "<f4") - sum(changes)
+        # By design, two rotated rounds add Gaussian noise of about 4.7e-4. Its largest value varies between runs.
+        assert np.sqrt(np.mean(errors**2)) <= (5.5e-4 if options else 0)
+        assert np.abs(errors).max() <= 7 * 5.5e-4
 
 
 @pytest.mark.tier("release")
