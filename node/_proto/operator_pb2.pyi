@@ -131,7 +131,7 @@ class JobFileCall(_message.Message):
     def __init__(self, job: _Optional[bytes] = ..., sha256: _Optional[bytes] = ...) -> None: ...
 
 class Approval(_message.Message):
-    __slots__ = ("job", "data", "data_set", "basis", "accept_range", "read_as", "unit", "environment")
+    __slots__ = ("job", "data", "data_set", "basis", "accept_range", "read_as", "unit", "environment", "site_arguments")
     JOB_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     DATA_SET_FIELD_NUMBER: _ClassVar[int]
@@ -140,6 +140,7 @@ class Approval(_message.Message):
     READ_AS_FIELD_NUMBER: _ClassVar[int]
     UNIT_FIELD_NUMBER: _ClassVar[int]
     ENVIRONMENT_FIELD_NUMBER: _ClassVar[int]
+    SITE_ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     job: bytes
     data: str
     data_set: str
@@ -148,7 +149,8 @@ class Approval(_message.Message):
     read_as: _containers.RepeatedScalarFieldContainer[str]
     unit: str
     environment: str
-    def __init__(self, job: _Optional[bytes] = ..., data: _Optional[str] = ..., data_set: _Optional[str] = ..., basis: _Optional[bytes] = ..., accept_range: _Optional[_Iterable[str]] = ..., read_as: _Optional[_Iterable[str]] = ..., unit: _Optional[str] = ..., environment: _Optional[str] = ...) -> None: ...
+    site_arguments: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, job: _Optional[bytes] = ..., data: _Optional[str] = ..., data_set: _Optional[str] = ..., basis: _Optional[bytes] = ..., accept_range: _Optional[_Iterable[str]] = ..., read_as: _Optional[_Iterable[str]] = ..., unit: _Optional[str] = ..., environment: _Optional[str] = ..., site_arguments: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class StudyApproval(_message.Message):
     __slots__ = ("study", "data", "data_set", "basis", "choices", "read_as")

@@ -96,6 +96,11 @@ class OperatorStub:
                 request_serializer=operator__pb2.Approval.SerializeToString,
                 response_deserializer=operator__pb2.Outcome.FromString,
                 _registered_method=True)
+        self.ApproveWithSiteArguments = channel.unary_unary(
+                '/lepton.Operator/ApproveWithSiteArguments',
+                request_serializer=operator__pb2.Approval.SerializeToString,
+                response_deserializer=operator__pb2.Outcome.FromString,
+                _registered_method=True)
         self.FetchJobFile = channel.unary_unary(
                 '/lepton.Operator/FetchJobFile',
                 request_serializer=operator__pb2.JobFileCall.SerializeToString,
@@ -282,6 +287,13 @@ class OperatorServicer:
 
     def ApproveInEnvironment(self, request, context):
         """The same, for an approval with `environment`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ApproveWithSiteArguments(self, request, context):
+        """The same, for an approval with `site_arguments`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -487,6 +499,11 @@ def add_OperatorServicer_to_server(servicer, server):
             ),
             'ApproveInEnvironment': grpc.unary_unary_rpc_method_handler(
                     servicer.ApproveInEnvironment,
+                    request_deserializer=operator__pb2.Approval.FromString,
+                    response_serializer=operator__pb2.Outcome.SerializeToString,
+            ),
+            'ApproveWithSiteArguments': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApproveWithSiteArguments,
                     request_deserializer=operator__pb2.Approval.FromString,
                     response_serializer=operator__pb2.Outcome.SerializeToString,
             ),
@@ -915,6 +932,33 @@ class Operator:
             request,
             target,
             '/lepton.Operator/ApproveInEnvironment',
+            operator__pb2.Approval.SerializeToString,
+            operator__pb2.Outcome.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApproveWithSiteArguments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/ApproveWithSiteArguments',
             operator__pb2.Approval.SerializeToString,
             operator__pb2.Outcome.FromString,
             options,

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from node.api.arguments import check_reason, parse_digest, parse_org
+from node.api.arguments import check_reason, parse_digest
 from node.api.datasets.column_names import check_draft_header
 from node.api.datasets.local_data import file_or_data_set
 from node.api.errors import InvalidArgument
@@ -18,7 +18,6 @@ from node.api.tables import find_schema
 from node.api.training.files import fetch_shared_files
 from node.api.training.outputs import delete_outputs, list_outputs
 from node.api.training.queue_notices import with_queue_notices
-from node.app.authoring.files.job_proposal import JobProposal
 from node.app.authoring.files.jobfile import JobFile, terms_from_file
 from node.app.authoring.files.protection_tables import UPGRADE
 from node.app.folder.program_files import job_logs
@@ -199,6 +198,7 @@ class Jobs:
         real: Sequence[str] = (),
         read_as: Sequence[str] = (),
         environment: Path | str = "",
+        site_arguments: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Tried:
         """Dry-run a job on local data, to see its metrics and what it would send to other members.
@@ -213,6 +213,7 @@ class Jobs:
             real: As in `approve`.
             read_as: As in `approve`.
             environment: The virtual environment for a program: its folder, or its name in node.toml.
+            site_arguments: As in `approve`.
             progress: Called with the rounds completed and the total.
         """
         # Imported lazily: loads torch.
@@ -223,7 +224,16 @@ class Jobs:
         terms, proposal = job.terms(file), job.check(file)
         hints = (*read_as, *code_hints(missing, real))
         trial = await dry_run(
-            session, file, job, terms, data, hints=hints, outputs=outputs, environment=environment, progress=progress
+            session,
+            file,
+            job,
+            terms,
+            data,
+            hints=hints,
+            outputs=outputs,
+            environment=environment,
+            site_arguments=site_arguments,
+            progress=progress,
         )
         family = JobSpec.lenient(terms.recipe).family
         wanted = (job.aggregation.secure or "auto") if family.is_exact else job.aggregation.secure
@@ -315,38 +325,9 @@ class Jobs:
         `rounds` is the number of boosting rounds to add.
         """
         # Imported lazily: loads the training engine.
-        from node.api.training.model_files import require_training
-        from node.app.consent.lifecycle.store import journal_of
-        from node.app.folder.audit_trail import call_ref
-        from node.app.jobs.continuation import (
-            continued,
-            continued_options,
-            participants_after,
-            require_approved,
-            stage_program,
-        )
+        from node.api.training.continuations import propose_continuation
 
-        previous = require_training(await self.get(job))
-        left = [org for org in previous["left_out"] if org != self._session.settings.org]
-        named = [parse_org(org) for org in participants]
-        orgs = participants_after(previous["participants"], named, without, left)
-        members = await self._session.require_members(set(orgs) - set(previous["participants"]))
-        if absent := [org for org in orgs if org not in members]:
-            options_to_add = " ".join(f"--without {org}" for org in absent)
-            raise InvalidArgument(f"{absent[0]} is not a member of this network; to continue, add: {options_to_add}")
-        folder, say = Folder(self._session.folder), self._session.say
-        inherited = set(orgs) - {self._session.settings.org, *named}
-        await run_in_thread(lambda: require_approved(journal_of(folder).read(), previous["id"], inherited))
-        protocol = (await self._session.client.status())["protocol"]
-        earlier = {**previous, "participants": orgs}
-        terms = await run_in_thread(lambda: continued(earlier, folder, rounds, say, protocol))
-        options = await run_in_thread(lambda: continued_options(earlier, folder, say))
-        # The daemon reuses the files of this member's own proposals.
-        if previous["proposer"] != self._session.settings.org:
-            await run_in_thread(lambda: stage_program(previous, folder, say))
-        call = JobProposal(terms, options).call(protocol)
-        await self._session.require_record("continuing", ref=call_ref("training", *call), job=previous["id"])
-        return await self._session.send("training", *call)
+        return await propose_continuation(self._session, await self.get(job), rounds, participants, without)
 
     async def evaluate(
         self, model: Path | str, participants: Sequence[str], *, metrics: Sequence[str] = (), purpose: str = ""
@@ -379,6 +360,7 @@ class Jobs:
         read_as: Sequence[str] = (),
         unit: str = "",
         environment: str = "",
+        site_arguments: Sequence[str] = (),
         comment: str = "",
         ask: bool = False,
     ) -> Outcome:
@@ -401,6 +383,8 @@ class Jobs:
             unit: The privacy unit of another member's job, to confirm that it identifies a person in this data.
                 Required unless the data set's privacy budget or `[egress]` names it.
             environment: The virtual environment for the job's program, by its name in node.toml. Default: Lepton's own.
+            site_arguments: Values for those arguments of a script that the job lets each site set, each as
+                `NAME=VALUE`, such as `batch-size=8`. They stay with this member.
             comment: A comment for this member's audit trail and its second approver.
             ask: Whether to call `confirm` first, with the job's review.
 
@@ -424,7 +408,8 @@ class Jobs:
             # Imported lazily: it builds the models of all queries.
             from node.api.reviews.questions import confirm_job
 
-            await confirm_job(session, await session.client.job(id_), data, data_set, environment, grant_id)
+            details = await session.client.job(id_)
+            await confirm_job(session, details, data, data_set, environment, grant_id, site_arguments)
         await fetch_shared_files(session, id_)
         with commenting(comment), ExitStack() as stack:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
@@ -438,6 +423,7 @@ class Jobs:
                 accept_range=accept_range,
                 unit=unit,
                 environment=environment,
+                site_arguments=site_arguments,
                 read_as=(*read_as, *code_hints(missing, real)),
             )
             return accepted(await with_queue_notices(session, id_, approving))

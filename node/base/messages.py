@@ -29,6 +29,7 @@ _ARGUMENTS: Final = {
     "--level": "levels",
     "--no-trim-cohorts": "trim_cohorts",
     "--range": "ranges",
+    "--site-argument": "site_arguments",
     "--time-grid": "time_grids",
 }
 """The options that have another name in the Python client."""

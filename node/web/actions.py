@@ -47,6 +47,8 @@ REQUIRED = "_required"
 """A field that names a group of checkboxes, of which at least one must be ticked."""
 LINES = "[lines]"
 """The suffix of a field that has a list argument's items on separate lines."""
+PAIR = "[="
+"""The field `ARGUMENT[=NAME]` adds the item `NAME=VALUE` to a list argument, unless it is empty."""
 
 
 class Actions:
@@ -175,6 +177,10 @@ class Actions:
             elif name.endswith(LINES):
                 lines = (line.strip() for line in value.splitlines() if line.strip())
                 arguments.setdefault(name.removesuffix(LINES), []).extend(lines)
+            elif PAIR in name:
+                argument, _, key = name.removesuffix("]").partition(PAIR)
+                if value.strip():
+                    arguments.setdefault(argument, []).append(f"{key}={value.strip()}")
             elif name.endswith(UPLOAD):
                 arguments[name.removesuffix(UPLOAD)] = self._uploads.path(value)
             elif name not in (SEEN, BACK, REQUIRED):

@@ -24,6 +24,7 @@ from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 from node.base.sandbox.bundle import files_in, require_reviewable
 from node.edge.rpc import DaemonRefused
 from node.learning.spec.job import JobSpec
+from node.learning.spec.site_arguments import describe_bounds, listed_values
 from node.web import charts, recipes
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.decisions import people, visible_notes
@@ -242,6 +243,9 @@ async def _approval(member: Member, request: Request, job: Job, org: str) -> dic
         "usable": usable,
         "has_columns": spec.has_columns,
         "environments": await asyncio.to_thread(environment_names, folder) if spec.claims_program else [],
+        "site_arguments": [
+            (name, listed_values(bounds), describe_bounds(bounds)) for name, bounds in spec.site_arguments.items()
+        ],
         "paths": await asyncio.to_thread(list_paths) if is_asked and may(request, "server.files") else [],
         "charges": await _charges(member, job["id"], usable) if is_asked else [],
         "program": await _program_to_review(member, job),

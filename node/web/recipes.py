@@ -15,6 +15,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Logistic, Perceptron, Program
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import Training
+from node.learning.spec.site_arguments import describe_declared
 from node.learning.spec.split_rule import ByGroup, ByTime, split_rule
 from node.learning.spec.trees import Trees
 from node.web.charts import loss_title, title_of
@@ -110,6 +111,8 @@ def _program_rows(program: Program, translate: Translations) -> Iterator[Row]:
         script, arguments = config.pop("script"), config.pop("arguments", ())
         words = (script, *(arguments if isinstance(arguments, tuple) else (arguments,)))
         yield translate("Command"), shlex.join(map(str, words))
+    if program.site_arguments:
+        yield translate("Site arguments"), describe_declared(program.site_arguments)
     if config:
         yield translate("Program settings"), _settings(config)
     if program.files:

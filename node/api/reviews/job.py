@@ -18,6 +18,7 @@ from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import counted_noun
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.site_arguments import describe_declared
 from node.learning.spec.statistics import waived_protections
 
 _WARNINGS: Final = (
@@ -47,6 +48,9 @@ def job_review(job: Job, data: ChosenData | None = None, notes: Iterable[str] = 
         template = "Approving downloads up to {size} of extra files from {proposer}."
         size = format_bytes(sum(spec.program.shared.values()))
         warnings.append(Message.note(SENTENCE, template, size=size, proposer=job["proposer"]))
+    if spec.site_arguments:
+        template = "Each participant may set these arguments of the script for its own site: {arguments}."
+        warnings.append(Message.note(SENTENCE, template, arguments=describe_declared(spec.site_arguments)))
     for line in protections.describe(job):
         sentences = {text: Message.note(SENTENCE, text, **line.values) for text in line.sentences}
         warnings += [sentence for text, sentence in sentences.items() if text in _WARNINGS]

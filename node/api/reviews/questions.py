@@ -3,6 +3,7 @@
 A question's `rows` and `notes` are complete without its `review`, for the callbacks and clients of earlier releases.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from node.api.study.text import disclosures, published_facts
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.first_approvals import Decision, FirstApproval
 from node.app.folder.settings import Folder
+from node.app.jobs.terms import site_argument_notes
 from node.app.tasks.allowlist import Programs
 from node.app.text.budgets import NOT_CHARGED
 from node.base.messages import has_code
@@ -62,9 +64,20 @@ async def confirm_study(session: Session, study: Study, checked: StudyReview, *,
 
 
 async def confirm_job(
-    session: Session, job: Job, file: Path | str, data_set: str, environment: str = "", basis: bytes = b""
+    session: Session,
+    job: Job,
+    file: Path | str,
+    data_set: str,
+    environment: str = "",
+    basis: bytes = b"",
+    site_arguments: Sequence[str] = (),
 ) -> None:
-    """Ask whether to approve a job. Raises `DaemonRefused` if the data set's budget does not allow it."""
+    """Ask whether to approve a job.
+
+    Raises `DaemonRefused` if the data set's budget does not allow it, and `SiteArgumentError`.
+    """
+    spec = JobSpec.from_json(job["recipe"])
+    choices = spec.checked_site_arguments(site_arguments)
     # An upload is a `Path` in a temporary folder, which means nothing to the approver.
     data = ChosenData(file.name if isinstance(file, Path) else file)
     if data_set:
@@ -84,9 +97,9 @@ async def confirm_job(
     if await run_in_thread(lambda: sign_off.is_barred(job["id"])):
         # The notes can quote the rows that this person chose as the job's proposer.
         job = job | {"notes": []}
-    programs, recipe = Programs(Folder(session.folder)), JobSpec.from_json(job["recipe"]).encoded
-    packages = await run_in_thread(lambda: programs.package_notes(recipe, environment))
-    job = job | {"notes": [*job["notes"], *packages]}
+    programs = Programs(Folder(session.folder))
+    packages = await run_in_thread(lambda: programs.package_notes(spec.encoded, environment))
+    job = job | {"notes": [*job["notes"], *packages, *site_argument_notes(choices)]}
     await _confirm(session, job_question(job, data, charge), data)
 
 

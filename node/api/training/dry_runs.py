@@ -9,6 +9,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
 from node.api.training.outputs import require_unused
 from node.app.authoring.files.jobfile import JobFile
+from node.app.jobs.terms import site_argument_notes
 from node.app.tasks.allowlist import command_notes, local_learner
 from node.base.ml.precision import zeros_warnings
 from node.base.read_hints import describe_inapplicable
@@ -29,12 +30,14 @@ async def dry_run(
     hints: Sequence[str],
     outputs: Path | str | None,
     environment: Path | str,
+    site_arguments: Sequence[str],
     progress: Progress,
 ) -> Trial:
     """See `Jobs.try_out`. `job` and `terms` were read from `file`."""
     spec = JobSpec.lenient(terms.recipe)
     if hints and not spec.has_columns:
         raise InvalidArgument(describe_inapplicable(hints))
+    choices = spec.checked_site_arguments(site_arguments)
     family = spec.family
     limit = job.update_limit
 
@@ -44,7 +47,9 @@ async def dry_run(
     kept = None if outputs is None else Path(outputs)
     if kept is not None:
         await run_in_thread(lambda: require_unused(kept))
-    learner = local_learner(session.folder, file.parent, show_output=True, outputs=kept, environment=environment)
+    learner = local_learner(
+        session.folder, file.parent, show_output=True, outputs=kept, environment=environment, site_arguments=choices
+    )
     notes = await run_in_thread(lambda: command_notes(session.folder, terms.recipe, environment))
     # A program can print the rows.
     async with file_or_data_set(session, data, shows_rows=family.runs_program) as path:
@@ -64,4 +69,4 @@ async def dry_run(
     bits = proposal.bits_for(trial.update_values)
     if replace(proposal.aggregation, bits=bits).has_scales:
         warnings += zeros_warnings(trial.with_zeros, bits)
-    return replace(trial, notes=(*notes, *trial.notes, *warnings))
+    return replace(trial, notes=(*notes, *site_argument_notes(choices), *trial.notes, *warnings))

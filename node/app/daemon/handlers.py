@@ -290,6 +290,7 @@ class Backend:
         read_as: Sequence[str] = (),
         unit: str = "",
         environment: str = "",
+        site_arguments: Sequence[str] = (),
     ) -> Outcome:
         """Validate the data against the job, record the selection and approve the job. Raises `OperatorRefusal`.
 
@@ -298,14 +299,13 @@ class Backend:
         """
         job = self._require_job(view(self._store.state, "training"), job_id)
         self._approvals.require_proposed(job)
+        options = (accept_range, read_as, unit, environment, site_arguments)
         try:
             with self._gate.approving(job):
                 if data_set:
-                    prepared = await self._approvals.with_data_set(
-                        job, data_set, basis, accept_range, read_as, unit, environment
-                    )
+                    prepared = await self._approvals.with_data_set(job, data_set, basis, *options)
                 else:
-                    prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit, environment)
+                    prepared = await self._approvals.with_file(job, data, *options)
         except AwaitsSecond as first:
             return first.outcome
         except OSError as error:

@@ -1,14 +1,16 @@
 """Describes a job's terms for the commands, the dashboard and MLflow. See `protections` for what they protect."""
 
 import math
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from node.app.text.member_lists import LISTED_MAX
+from node.base.messages import SENTENCE, Message
 from node.base.ml.ports import LearnerError
 from node.edge.rpc import shapes
 from node.learning.spec.history_text import series_settings
 from node.learning.spec.job import JobSpec
+from node.learning.spec.site_arguments import describe_declared
 from node.ledger.contracts.training.weights import FINE_WEIGHTS_SINCE, WEIGHT_SUM_MAX, stated_shares, weight_error
 
 _NAMES: Final = ("rounds", "minimum", "participants", "deadline_ms", "weight_cap", *shapes.JobOptions.__annotations__)
@@ -122,6 +124,18 @@ def constraint_rows(spec: JobSpec) -> list[tuple[str, str]]:
         if (names := [name for name, own in recipe.constraints.items() if own == direction])
     ]
     return [("monotone constraints", "\n".join(lines))] if lines else []
+
+
+def site_argument_rows(spec: JobSpec) -> list[tuple[str, str]]:
+    """A table's row for the arguments that each member may set, if there are any."""
+    return [("site arguments", describe_declared(spec.site_arguments))] if spec.site_arguments else []
+
+
+def site_argument_notes(choices: Sequence[str]) -> list[str]:
+    """A note with this member's values, if it has set any."""
+    if not choices:
+        return []
+    return [Message.note(SENTENCE, "At your site, the script runs with {arguments}.", arguments=" ".join(choices))]
 
 
 def sharing_members(job: Mapping[str, Any]) -> list[str]:

@@ -10,7 +10,12 @@ from pathlib import Path
 from typing import Any
 
 from node.app.consent.entries.programs import program_permit
-from node.app.consent.lifecycle.environments import command_environment, named_environment, package_notes
+from node.app.consent.lifecycle.environments import (
+    approved_site_arguments,
+    command_environment,
+    named_environment,
+    package_notes,
+)
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.program_files import extra_files_of, hidden_paths, job_logs, job_outputs, private_paths
 from node.app.folder.settings import Folder, Settings, read_settings
@@ -160,6 +165,7 @@ def learner_of(
     rounds_of: Callable[[Digest], int] | None = None,
     read_as_of: Callable[[Digest], Awaitable[Sequence[str]]] | None = None,
     environment_of: Callable[[Digest], Environment | None] = lambda _job: None,
+    site_arguments_of: Callable[[Digest], Sequence[str]] = lambda _job: (),
 ) -> ProcessLearner:
     """The learner for a member's daemon, configured by its settings. It runs only allowed programs.
 
@@ -193,6 +199,7 @@ def learner_of(
         read_as_of=read_as_of,
         models_of=lambda job: folder.models / job.hex()[:SHORT_ID_DIGITS],
         environment_of=lambda job, _program: environment_of(job),
+        site_arguments_of=lambda job, _program: site_arguments_of(job),
         allows=programs.is_allowed,
         output=lambda job, lines: logs.append(job.hex(), lines, learner.stage_of(job)),
         outputs_of=partial(_lasting_outputs, folder, learning.outputs_mb),
@@ -228,13 +235,19 @@ def local_learner(
     show_output: bool = False,
     outputs: Path | None = None,
     environment: Path | str = "",
+    site_arguments: Sequence[str] | None = None,
 ) -> ProcessLearner:
     """The learner for a command. It uses the member's settings if `root` is a member's folder.
 
     `extra_files_dir` is another folder with a program's extra files. `show_output` copies what the program prints to
     standard error. What it writes is kept in the folder `outputs`, or else discarded with a note. `environment` is
-    as in `command_environment`. Raises `SettingsError`.
+    as in `command_environment`. `site_arguments` defaults to those with which the member last approved the program.
+    Raises `SettingsError`.
     """
+
+    def site_arguments_of(_job: Digest, program: Program) -> Sequence[str]:
+        return approved_site_arguments(Folder(root), program) if site_arguments is None else site_arguments
+
     folder, output = Folder(root), _print_output if show_output else None
     settings = read_settings(root) if folder.settings.exists() else None
     written = OutputSettings(
@@ -244,6 +257,7 @@ def local_learner(
     )
     options: dict[str, Any] = {"output": output, "outputs_of": lambda _job: written}
     options["environment_of"] = lambda _job, program: command_environment(root, environment, program.digest)
+    options["site_arguments_of"] = site_arguments_of
     if settings is None:
         # A laptop may have no sandbox, and has no node.toml in which to accept that.
         options["unconfined"] = os.environ.get("LEPTON_UNCONFINED") == "1"

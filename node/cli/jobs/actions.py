@@ -11,7 +11,7 @@ from node.app.authoring.files.jobfile import DEADLINE_MS
 from node.cli.basics import CommandError, Json, MemberFolder, WithDerived, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt, is_interactive
-from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
+from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
 from node.cli.jobs.group import JobId
 from node.cli.jobs.protections import print_averaging, print_protections, suggest_job_data
 from node.cli.jobs.status import missing_approvals, start_advice
@@ -179,6 +179,7 @@ def approve(
             "Lepton's own."
         ),
     ] = "",
+    site_arguments: SiteArguments = None,
     comment: Comment = "",
     details: Details = False,
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
@@ -228,6 +229,7 @@ def approve(
             real=real or (),
             read_as=read_as or (),
             environment=environment,
+            site_arguments=site_arguments or (),
             comment=comment,
             ask=not json,
         )

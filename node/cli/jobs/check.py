@@ -21,7 +21,7 @@ from node.base.ml.selection import resolution_notes
 from node.cli.basics import Json, console, print_json, print_table
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
-from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
+from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
 from node.cli.jobs.naive import print_naive
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
@@ -64,6 +64,7 @@ def check(
     real: Real = None,
     read_as: ReadAs = None,
     environment: EnvironmentOption = "",
+    site_arguments: SiteArguments = None,
     json: Json = False,
 ) -> None:
     """Test a job file by training on your data only.
@@ -87,6 +88,7 @@ def check(
                 real=real or (),
                 read_as=read_as or (),
                 environment=environment,
+                site_arguments=site_arguments or (),
                 progress=show,
             ),
         )

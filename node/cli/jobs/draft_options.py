@@ -35,6 +35,15 @@ Real = Annotated[
         help="A real value that only looks like a missing-value code. May be repeated.",
     ),
 ]
+SiteArguments = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--site-argument",
+        metavar="NAME=VALUE",
+        help="Your value for an argument of the script that the job lets each site set, such as batch-size=8. May be "
+        "repeated.",
+    ),
+]
 ExtraFiles = Annotated[
     list[Path] | None,
     typer.Option(

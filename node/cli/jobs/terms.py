@@ -7,7 +7,7 @@ from node.api.shapes import Job
 from node.app.authoring.files.about_table import about_rows
 from node.app.jobs.progress import reason_of, round_count
 from node.app.jobs.selection import why_stopped
-from node.app.jobs.terms import constraint_rows, describe_terms, series_rows, sharing_members
+from node.app.jobs.terms import constraint_rows, describe_terms, series_rows, sharing_members, site_argument_rows
 from node.app.text.member_lists import LISTED_MAX, some_of
 from node.app.text.units import counted
 from node.cli.basics import print_table, suggest
@@ -58,6 +58,7 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         *((topic.lower(), text) for topic, text in describe_terms(job)),
         *series_rows(JobSpec.from_json(job["recipe"])),
         *constraint_rows(JobSpec.from_json(job["recipe"])),
+        *site_argument_rows(JobSpec.from_json(job["recipe"])),
         _result(job),
         ("model SHA-256", job["model"]),
         ("model file", job["model_path"]),

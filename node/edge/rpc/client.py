@@ -165,13 +165,14 @@ class OperatorClient:
         read_as: Sequence[str] = (),
         unit: str = "",
         environment: str = "",
+        site_arguments: Sequence[str] = (),
     ) -> Outcome:
         """Approve a training job with `data`, a file in the member's folder, or `data_set`, `owner/name` in its vault.
 
         `basis` is the id of the request or authorisation that permits using another member's data set. `accept_range`
         names columns whose values are correct although they are outside the range that the job expects. `read_as` has
         the values of `--read-as`, such as `missing=weight=999`. `unit` confirms the job's privacy unit.
-        `environment` names the virtual environment for its program.
+        `environment` names the virtual environment for its program, and `site_arguments` has values for its script.
         """
         approval = operator_pb2.Approval(
             job=job, data=data, data_set=data_set, basis=basis, accept_range=accept_range, read_as=read_as, unit=unit
@@ -180,6 +181,9 @@ class OperatorClient:
         if environment:
             approval.environment = environment
             method = self._stub.ApproveInEnvironment
+        if site_arguments:
+            approval.site_arguments.extend(site_arguments)
+            method = self._stub.ApproveWithSiteArguments
         return _from_wire(await self._call(method(approval, timeout=APPROVE_TIMEOUT_S)))
 
     async def review_study(

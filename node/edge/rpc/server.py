@@ -114,6 +114,7 @@ class OperatorBackend(Calls, Protocol):
         read_as: Sequence[str],
         unit: str,
         environment: str,
+        site_arguments: Sequence[str],
     ) -> Outcome:
         """Check a file or a data set against the job, approve the job with it, and wait for the block."""
         ...
@@ -224,6 +225,7 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
                 tuple(request.read_as),
                 request.unit,
                 request.environment,
+                tuple(request.site_arguments),
             )
             return _to_wire(outcome)
 
@@ -231,6 +233,9 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
         return await self.Approve(request, context)
 
     async def ApproveInEnvironment(self, request: operator_pb2.Approval, context: Any) -> operator_pb2.Outcome:
+        return await self.Approve(request, context)
+
+    async def ApproveWithSiteArguments(self, request: operator_pb2.Approval, context: Any) -> operator_pb2.Outcome:
         return await self.Approve(request, context)
 
     async def ReviewStudy(self, request: operator_pb2.StudyApproval, context: Any) -> operator_pb2.Json:

@@ -6,6 +6,7 @@ such as one from a newer release, hides neither the job nor its program and priv
 """
 
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Any, Final, Protocol, TypeVar
@@ -24,6 +25,7 @@ from node.learning.spec.fields import StrictModel
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, Recipe, canonical_json
 from node.learning.spec.settings import UNUSED_TRAINING, Privacy, Start, Training
+from node.learning.spec.site_arguments import NOT_PRIVATE, ONLY_SCRIPTS, Declared, SiteArgumentError, checked_choices
 from node.learning.spec.split_rule import explicit_held_out
 from node.learning.spec.sums import Sum
 from node.learning.spec.trees import Trees
@@ -176,6 +178,19 @@ class JobSpec:
     def sums(self) -> tuple[Sum, ...]:
         """The sums that a training script declares."""
         return () if self.program is None else self.program.sums
+
+    @property
+    def site_arguments(self) -> Declared:
+        """The arguments of a training script that each member may set."""
+        return {} if self.program is None else self.program.site_arguments
+
+    def checked_site_arguments(self, choices: Sequence[str]) -> tuple[str, ...]:
+        """A member's choices, each `NAME=VALUE`, in canonical form. Raises `SiteArgumentError`."""
+        if choices and not self.family.is_resident:
+            raise SiteArgumentError(f"{ONLY_SCRIPTS}, and this job runs none")
+        if choices and self.claims_privacy:
+            raise SiteArgumentError(NOT_PRIVATE)
+        return checked_choices(self.site_arguments, choices)
 
     @property
     def computes_sums(self) -> bool:

@@ -15,6 +15,7 @@ from node.base.sandbox.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting
 from node.base.sandbox.extra_files import CODE_SUFFIXES
 from node.learning.spec.families import Family, family_of_kind
 from node.learning.spec.fields import Number, Sha256, Shapes, StrictModel, Text
+from node.learning.spec.site_arguments import ONLY_SCRIPTS, SITE_ARGUMENTS_MAX, Bounds, why_not_declared
 from node.learning.spec.sums import SUMS_MAX, Sum, why_not_sums
 from node.learning.spec.trees import Trees
 
@@ -77,7 +78,7 @@ class Program(StrictModel):
     The recipe contains the source or its digest, so participants approve and retain exactly the code that they run.
     """
 
-    added = ("source", "sha256", "shared", "sums")
+    added = ("source", "sha256", "shared", "sums", "site_arguments")
     kind: Literal["program"]
     source: str = Field(default="", max_length=SOURCE_BYTES_MAX)
     """One file, or a folder packed by `node.base.sandbox.bundle`."""
@@ -91,6 +92,11 @@ class Program(StrictModel):
     """The size of each extra file that the proposer distributes. Participants supply their own copies of the others."""
     sums: tuple[Sum, ...] = Field(default=(), max_length=SUMS_MAX)
     """A training script's calls of `lepton.sum`, in order. The draft writes them."""
+    site_arguments: dict[str, Bounds] = Field(default={}, max_length=SITE_ARGUMENTS_MAX)
+    """The arguments of a training script that each approver may set for its own site. Needs protocol version 7.
+
+    Each has a list of values or a range: docs/environments.md#let-each-site-set-an-argument.
+    """
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -108,6 +114,10 @@ class Program(StrictModel):
             raise ValueError("sums: only a training script can have them")
         if (why := why_not_sums(self.sums)) is not None:
             raise ValueError(f"sums: {why}")
+        if self.site_arguments and not self.family.is_resident:
+            raise ValueError(f"site_arguments: {ONLY_SCRIPTS}")
+        if (why := why_not_declared(self.site_arguments)) is not None:
+            raise ValueError(f"site_arguments: {why}")
         return self
 
     @property

@@ -8,6 +8,7 @@ from node.learning.spec.columns import Column, Numeric
 from node.learning.spec.families import Family
 from node.learning.spec.models import Model, Program
 from node.learning.spec.settings import SCRIPT_PRIVACY, Latest, Privacy
+from node.learning.spec.site_arguments import NOT_PRIVATE
 
 SUMS_NOT_PRIVATE: Final = (
     "a private script cannot call lepton.sum, because its totals are exact; use constants that are public knowledge"
@@ -50,8 +51,14 @@ class _Recipe(Protocol):
 def check_privacy(recipe: _Recipe) -> None:
     """Raise `ValueError` for the first rule that a private recipe breaks."""
     _check_public_encoding(recipe)
+    _check_site_arguments(recipe)
     _check_script(recipe)
     _check_unit(recipe)
+
+
+def _check_site_arguments(recipe: _Recipe) -> None:
+    if recipe.privacy is not None and isinstance(recipe.model, Program) and recipe.model.site_arguments:
+        raise ValueError(f"privacy: {NOT_PRIVATE}; remove [recipe.model.site_arguments]")
 
 
 def _check_public_encoding(recipe: _Recipe) -> None:

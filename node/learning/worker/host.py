@@ -87,6 +87,7 @@ class Host:
             protected=lambda: [Path(path) for path in settings.get("protected", ())],
             hidden=lambda: [Path(path) for path in settings.get("hidden", ())],
             environment_of=lambda _job, _program: Environment(name, Path(path)) if name else None,
+            site_arguments_of=lambda _job, _program: settings.get("site_arguments", ()),
             device=settings["device"],
             threads=settings["threads"] or threads,
             workers=settings["workers"],

@@ -22,7 +22,7 @@ from node.base.sandbox.process import ChildProcess
 from node.base.sandbox.sandbox import FILES, SandboxCommand, SandboxError, confine, linked_path
 from node.learning.spec.families import TABULAR
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
-from node.learning.spec.variables import WORKERS_VARIABLE
+from node.learning.spec.variables import SITE_ARGUMENTS_VARIABLE, WORKERS_VARIABLE
 from node.learning.worker.outputs import OutputFolderFull, OutputSettings, WorkerOutputs, explain_full_scratch
 
 BACKEND_VARIABLE: Final = "LEPTON_BACKEND"
@@ -66,6 +66,8 @@ class Launch:
     """The program's output folder, which is its working directory. Built-in programs need none."""
     environment: Environment | None = None
     """The program's virtual environment, whose Python replaces the command's. None stands for Lepton's own."""
+    site_arguments: tuple[str, ...] = ()
+    """This member's values for a training script, which are within the recipe's bounds."""
     spool_folder: Path | None = None
     """Where a large trained model is kept. None stands for the system's temporary folder."""
 
@@ -91,6 +93,8 @@ class StartedWorker:
         """Start the process. `as_archive` presents a data folder as a ZIP file. Raises `LearnerError`."""
         launch = self._launch
         environment = {**child_environment(), **_ENVIRONMENT, **launch.hardware, BACKEND_VARIABLE: launch.backend}
+        if launch.site_arguments:
+            environment[SITE_ARGUMENTS_VARIABLE] = " ".join(launch.site_arguments)
         sandbox = SandboxCommand(list(launch.command))
         has_ranks = launch.hardware.get(WORKERS_VARIABLE, "1") != "1"
         if has_ranks:

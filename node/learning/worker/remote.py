@@ -192,6 +192,7 @@ class RemoteWorker:
         settings |= await asyncio.to_thread(_shared_places, self._launch, self._settings.shared_folders)
         if (environment := self._launch.environment) is not None:
             settings["environment"] = [environment.name, str(environment.path)]
+        settings["site_arguments"] = self._launch.site_arguments
         await link.send((settings, [(self._launch.source or "").encode()]))
         files = {f"files/{name}": path for name, path in self._launch.files.items()}
         shared = await asyncio.to_thread(_shared_among, files, self._settings.shared_folders)

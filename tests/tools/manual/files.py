@@ -12,7 +12,7 @@ from node.app.authoring.files.rules import rulesfile
 from node.app.folder import settings
 from node.app.folder.oidc_settings import Oidc
 from node.app.tasks import taskfile
-from node.learning.spec import columns, history, models, recipe, sums, trees
+from node.learning.spec import columns, history, models, recipe, site_arguments, sums, trees
 from node.learning.spec import settings as recipe_settings
 from node.learning.spec.evaluation import EvaluationSettings
 from node.tables import conversions
@@ -47,6 +47,7 @@ PAGES: Mapping[str, Sections] = {
         "Program": models.Program,
         "Program from a file": program_table.ProgramTable,
         "Sum of a script": sums.Sum,
+        "Range of a site argument": site_arguments.Range,
         "Numeric column": columns.Numeric,
         "Categorical column": columns.Categorical,
         "Boolean column": columns.Boolean,

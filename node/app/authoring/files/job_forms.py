@@ -14,6 +14,7 @@ from node.learning.spec.history import SERIES_SINCE
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import PRIVATE_SCRIPTS_SINCE, PRIVATE_TUNING_SINCE, STEPS_SINCE, Training
+from node.learning.spec.site_arguments import SITE_ARGUMENTS_SINCE
 from node.learning.spec.trees import Trees
 
 
@@ -63,6 +64,8 @@ class JobForm:
             )
         if problem := why_not_unwrapped(recipe, protocol):
             return f"{problem}. Or draft the job again as a member, with `lepton --dir FOLDER job new --force`"
+        if problem := why_no_site_arguments(recipe, protocol):
+            return f"{problem}. Or remove [recipe.model.site_arguments]"
         if recipe.checkboxes and protocol < CHECKBOX_SINCE:
             return (
                 f"column {recipe.checkboxes[0]}: `checkbox` needs protocol version {CHECKBOX_SINCE}, but the network "
@@ -125,6 +128,16 @@ def why_not_unwrapped(recipe: Recipe, protocol: int) -> str:
     return (
         f"this draft of a script with DataParallel needs protocol version {UNWRAPPED_SINCE}, but the network has "
         f"{protocol}. Run `lepton network upgrade`"
+    )
+
+
+def why_no_site_arguments(recipe: Recipe, protocol: int) -> str:
+    """Why members may fail to read a script's site arguments, if they may: release 0.7.0 rejects the field."""
+    if not isinstance(recipe.model, Program) or not recipe.model.site_arguments or protocol >= SITE_ARGUMENTS_SINCE:
+        return ""
+    return (
+        f"`site_arguments` needs protocol version {SITE_ARGUMENTS_SINCE}, but the network has {protocol}. Run "
+        "`lepton network upgrade`"
     )
 
 

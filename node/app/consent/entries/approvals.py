@@ -12,7 +12,7 @@ from node.app.folder.commitments import FileCommitment
 from node.app.folder.selections import SelectedDataSet, data_sets_of
 from node.app.folder.study_choices import as_options, open_choices
 from node.base import read_hints
-from node.base.codec import decode, encode
+from node.base.codec import decode, encode, versioned
 from node.base.crypto import digest
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
@@ -36,6 +36,7 @@ REFOUNDED: Final = "the network was refounded"
 CACHED_MAX: Final = 256
 
 
+@versioned("site_arguments", original=None)
 @dataclass(frozen=True, slots=True)
 class RunOptions:
     """How a job's program runs."""
@@ -46,6 +47,8 @@ class RunOptions:
     """A name in node.toml. Empty for Lepton's own."""
     reports_crashes: bool = False
     """Whether the approval's review said that the proposer learns where the program crashes."""
+    site_arguments: tuple[str, ...] | None = None
+    """This member's values for a script, each as `NAME=VALUE`. None if it has set none."""
 
 
 NO_PROGRAM: Final = RunOptions()
@@ -263,6 +266,8 @@ def option_rows(permit: Permit, sealer: Sealer | None = None) -> list[tuple[str,
         rows = [("data set", selection.data), ("version", str(selection.number))]
     if options.run.environment:
         rows.append(("environment", options.run.environment))
+    if options.run.site_arguments:
+        rows.append(("site arguments", " ".join(options.run.site_arguments)))
     if permit.name.kind is Kind.JOB:
         # This hint has the number of excluded persons.
         text = read_hints.as_options([hint for hint in selection.read_as if not hint.startswith(read_hints.ZEROED)])

@@ -1,11 +1,11 @@
-"""Finds the virtual environment in which a member, or a command, runs a program. All functions block."""
+"""Finds the virtual environment and site arguments with which a member or a command runs a program. All block."""
 
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from node.app.consent.entries.approvals import find_options, options_of
+from node.app.consent.entries.approvals import NO_PROGRAM, RunOptions, find_options, options_of
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder, read_settings
 from node.base.messages import Message
@@ -14,30 +14,40 @@ from node.base.sandbox.pins import version_warnings
 from node.base.sandbox.requirements import OWN_PACKAGES, RequirementError, require_installed
 from node.base.types import Digest
 from node.core.permits import Kind
+from node.learning.spec.models import Program
+from node.learning.spec.site_arguments import allowed_choices
 
 
 class JobEnvironments:
-    """The environments of a daemon's jobs. Methods raise `ExplainedError`, `OSError`."""
+    """The environments and site arguments of a daemon's jobs. Methods raise `ExplainedError`, `OSError`."""
 
     def __init__(self, folder: Folder) -> None:
         self._folder = folder
-        self._attempts: dict[Digest, str] = {}
+        self._attempts: dict[Digest, RunOptions] = {}
 
     def of(self, job: Digest) -> Environment | None:
-        """That of the attempt to approve the job, or else of its permit. None stands for Lepton's own."""
-        if job in self._attempts:
-            return named_environment(self._folder, self._attempts[job])
-        options = find_options(journal_of(self._folder).read(), job)
-        return None if options is None else named_environment(self._folder, options.run.environment)
+        """None stands for Lepton's own."""
+        return named_environment(self._folder, self._run_options(job).environment)
+
+    def site_arguments(self, job: Digest) -> tuple[str, ...]:
+        """This member's values for the job's script."""
+        return self._run_options(job).site_arguments or ()
 
     @contextmanager
-    def trying(self, job: Digest, name: str) -> Iterator[None]:
+    def trying(self, job: Digest, run: RunOptions) -> Iterator[None]:
         """An approval runs the program before it writes its permit."""
-        self._attempts[job] = name
+        self._attempts[job] = run
         try:
             yield
         finally:
             del self._attempts[job]
+
+    def _run_options(self, job: Digest) -> RunOptions:
+        """Those of the attempt to approve the job, or else of its permit."""
+        if (run := self._attempts.get(job)) is not None:
+            return run
+        options = find_options(journal_of(self._folder).read(), job)
+        return NO_PROGRAM if options is None else options.run
 
 
 def environment_names(folder: Folder) -> list[str]:
@@ -77,6 +87,13 @@ def command_environment(root: Path, given: Path | str = "", program: str = "") -
             f"{folder.settings}. Give the folder of a virtual environment."
         )
     return Environment(choice, Path(os.path.abspath(path)))
+
+
+def approved_site_arguments(folder: Folder, program: Program) -> tuple[str, ...]:
+    """The values with which this member last approved a script, as far as `program` allows them."""
+    if not program.site_arguments or not folder.settings.exists():
+        return ()
+    return allowed_choices(program.site_arguments, _last_run(folder, program.digest).site_arguments or ())
 
 
 def package_notes(source: str, environment: Environment | None, *, is_remote: bool = False) -> list[str]:
@@ -120,6 +137,10 @@ def _environments_for(folder: Folder, source: str) -> list[str]:
 def _approved_name(folder: Folder, program: str) -> str:
     if not program or not environment_names(folder):
         return ""
+    return _last_run(folder, program).environment
+
+
+def _last_run(folder: Folder, program: str) -> RunOptions:
     permits = sorted(journal_of(folder).read().permits(Kind.JOB, stopped=True), key=lambda permit: permit.time_ms)
     runs = [options_of(permit).run for permit in permits if permit.options]
-    return next((run.environment for run in reversed(runs) if run.program == program), "")
+    return next((run for run in reversed(runs) if run.program == program), NO_PROGRAM)

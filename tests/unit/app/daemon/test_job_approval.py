@@ -13,7 +13,7 @@ import pytest
 
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.datasets.status import Statuses
-from node.app.consent.entries.approvals import all_options, name_of
+from node.app.consent.entries.approvals import RunOptions, all_options, name_of
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_approvals import keep_approval, read_selection
 from node.app.daemon.job_approval import Approvals
@@ -21,7 +21,7 @@ from node.app.folder.commitments import FileCommitment
 from node.app.folder.program_files import job_outputs
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
-from node.base.codec import encode
+from node.base.codec import decode, encode
 from node.base.ml.ports import LearnerError, Statistics
 from node.base.ports import Writes
 from node.base.types import Digest, Height, Instant, OrgId
@@ -453,3 +453,12 @@ async def test_an_approval_records_a_path_relative_to_the_members_folder(tmp_pat
     await approvals.with_file(plain_job(), typed.format(tmp_path))
 
     assert read_selection(Folder(root), JOB).path == "data/rows.csv"
+
+
+def test_run_options_without_site_arguments_keep_their_released_encoding():
+    released = b"\0\0\0\2ab\0\0\0\3own\1"
+    chosen = RunOptions("ab", "own", True, ("--batch-size=8",))
+
+    assert encode(RunOptions("ab", "own", True)) == released
+    assert decode(RunOptions, released).site_arguments is None
+    assert decode(RunOptions, encode(chosen)) == chosen

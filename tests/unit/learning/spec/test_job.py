@@ -11,9 +11,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.app.authoring.files.job_forms import form_of
 from node.base.ml.ports import LearnerError
 from node.learning.spec.job import SPECS_CACHED_MAX, JobSpec
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, canonical_json
+from node.learning.spec.settings import UNUSED_TRAINING
+from node.learning.spec.site_arguments import SiteArgumentError, with_choices
 
 pytestmark = pytest.mark.tier("ci")
 
@@ -202,3 +205,102 @@ def test_import_does_not_load_torch():
     check = "import sys, node.learning.spec.job; assert 'torch' not in sys.modules"
 
     subprocess.run([sys.executable, "-c", check], check=True)
+
+
+DECLARED = {
+    "--batch-size": [8, 16],
+    "--lr": [1e-4, 0.1],
+    "--precision": ["bf16", True],
+    "--shift": {"least": -1, "most": 1.0},
+    "data.workers": {"least": 0, "most": 8},
+}
+
+
+def script_recipe(site_arguments=DECLARED, config=None, **changes):
+    config = {"script": "train.py", "initial_arrays": "initial"} if config is None else config
+    model = {"kind": "program", "source": "pass", "config": config, "site_arguments": site_arguments}
+    return JobSpec.from_json({"model": model, "seed": 0, "training": UNUSED_TRAINING, **changes})
+
+
+def test_site_arguments_are_encoded_only_if_declared():
+    declared = script_recipe().recipe.model_dump()
+
+    assert JobSpec.from_json(declared).as_json()["model"]["site_arguments"] == DECLARED
+    assert "site_arguments" not in script_recipe({}).recipe.model_dump()["model"]
+
+
+@pytest.mark.parametrize(
+    ("declared", "error"),
+    [
+        ({"--a": 8}, "must be a list of values"),
+        ({"--a": []}, "must not be empty"),
+        ({"--a": {"least": 2, "most": 1}}, "more than `most`"),
+        ({"--a": {"least": 0.5, "most": 10**400}}, "most"),
+        ({"--a": ["x --b"]}, "must be a number, or a word"),
+        ({"--a": ["--b"]}, "must be a number, or a word"),
+        ({"a": ["${oc.env:HOME}"]}, "must be a number, or a word"),
+        ({"--a b": [1]}, "neither an option"),
+        ({"--a": [1], "a": [1]}, "the same name"),
+    ],
+)
+def test_invalid_site_arguments_are_rejected(declared, error):
+    with pytest.raises(LearnerError, match=error):
+        _ = script_recipe(declared).recipe
+
+
+def test_only_a_script_without_privacy_has_site_arguments():
+    private = script_recipe(privacy={"epsilon": 1.0, "delta": 1e-6, "rounds": 1})
+    program = script_recipe(config={})
+
+    for spec, error in ((private, "a private job accepts no site arguments"), (program, "only a training script")):
+        with pytest.raises(LearnerError, match=error):
+            _ = spec.recipe
+        with pytest.raises(SiteArgumentError, match=error):
+            spec.checked_site_arguments(["batch-size=8"])
+
+
+def test_site_arguments_need_protocol_7():
+    recipe = script_recipe().recipe
+
+    assert "`site_arguments` needs protocol version 7" in form_of(recipe.family).why_too_new(recipe, 6)
+    assert not form_of(recipe.family).why_too_new(recipe, 7)
+
+
+@pytest.mark.parametrize(
+    ("choices", "error"),
+    [
+        (["8"], "must be NAME=VALUE"),
+        (["epochs=1"], r"no site argument 'epochs'. It has --batch-size \(8, 16\)"),
+        (["batch-size=4"], "must be one of 8, 16, not '4'"),
+        (["batch-size=8 --epochs 9"], "must be one of"),
+        (["batch-size=8", "--batch-size=16"], "set twice"),
+        (["data.workers=9"], "must be an integer from 0 to 8"),
+        (["data.workers=1.5"], "must be an integer"),
+        (["data.workers=1\n"], "must be an integer"),
+        (["shift=nan"], "must be a number from -1 to 1.0"),
+    ],
+)
+def test_choices_outside_the_declaration_are_rejected(choices, error):
+    with pytest.raises(SiteArgumentError, match=error):
+        script_recipe().checked_site_arguments(choices)
+
+
+@pytest.mark.parametrize(
+    ("proposed", "choice", "expected"),
+    [
+        ("--batch-size 32 fit --x 1", "batch-size=8", "--batch-size 8 fit --x 1"),
+        ("--batch-size=32 --batch-size-max 64", "--batch-size=8", "--batch-size=8 --batch-size-max 64"),
+        ("-b 32", "batch-size=8", "-b 32 --batch-size 8"),
+        ("--x 1 -- --batch-size", "batch-size=8", "--x 1 --batch-size 8 -- --batch-size"),
+        ("--precision --x 1", "precision=true", "--precision true --x 1"),
+        ("--shift -0.5 --x 1", "shift=-1e-5", "--shift=-1e-05 --x 1"),
+        ("", "lr=1e-4", "--lr 0.0001"),
+        ("+data.workers=4 data.workers_max=9", "data.workers=02", "+data.workers=2 data.workers_max=9"),
+        ("a=1 --config-name small", "data.workers=2", "a=1 data.workers=2 --config-name small"),
+        ("--config-name=small", "data.workers=2", "--config-name=small data.workers=2"),
+    ],
+)
+def test_a_choice_replaces_the_proposers_value(proposed, choice, expected):
+    choices = script_recipe().checked_site_arguments([choice])
+
+    assert with_choices(proposed.split(), choices) == expected.split()

@@ -1,0 +1,42 @@
+"""Proposes a job that continues a finished one. Importing this module loads the training engine."""
+
+from collections.abc import Sequence
+
+from node.api.arguments import parse_org
+from node.api.errors import InvalidArgument
+from node.api.session import Session, run_in_thread
+from node.api.shapes import Job
+from node.api.training.model_files import require_training
+from node.app.authoring.files.job_proposal import JobProposal
+from node.app.consent.lifecycle.store import journal_of
+from node.app.folder.audit_trail import call_ref
+from node.app.folder.settings import Folder
+from node.app.jobs.continuation import continued, continued_options, participants_after, require_approved, stage_program
+from node.edge.rpc import Outcome
+
+
+async def propose_continuation(
+    session: Session, job: Job, rounds: int | None, participants: Sequence[str], without: Sequence[str]
+) -> Outcome:
+    """See `Jobs.continue_from`."""
+    previous = require_training(job)
+    left = [org for org in previous["left_out"] if org != session.settings.org]
+    named = [parse_org(org) for org in participants]
+    orgs = participants_after(previous["participants"], named, without, left)
+    members = await session.require_members(set(orgs) - set(previous["participants"]))
+    if absent := [org for org in orgs if org not in members]:
+        options_to_add = " ".join(f"--without {org}" for org in absent)
+        raise InvalidArgument(f"{absent[0]} is not a member of this network; to continue, add: {options_to_add}")
+    folder, say = Folder(session.folder), session.say
+    inherited = set(orgs) - {session.settings.org, *named}
+    await run_in_thread(lambda: require_approved(journal_of(folder).read(), previous["id"], inherited))
+    protocol = (await session.client.status())["protocol"]
+    earlier = {**previous, "participants": orgs}
+    terms = await run_in_thread(lambda: continued(earlier, folder, rounds, say, protocol))
+    options = await run_in_thread(lambda: continued_options(earlier, folder, say))
+    # The daemon reuses the files of this member's own proposals.
+    if previous["proposer"] != session.settings.org:
+        await run_in_thread(lambda: stage_program(previous, folder, say))
+    call = JobProposal(terms, options).call(protocol)
+    await session.require_record("continuing", ref=call_ref("training", *call), job=previous["id"])
+    return await session.send("training", *call)
