@@ -134,6 +134,7 @@ def test_an_image_script_spends_its_budget_once_across_a_restart(net, tools, tmp
         (budget,) = net.json(org, "privacy", "show", DATA_SET)
         released = journal_of(Folder(site.folder(org))).read().total(data_account(f"{org}/{DATA_SET}"))
         assert budget["spent"] == released == cost_of(EPSILON)
+    assert "private training clipped" in " ".join(net.json("north", "status")["notes"])
     versions = net.json("north", "model", "list", job)
     assert any(version["here"] for version in versions), "the member evaluates the models"
     assert not any(version["members"] for version in versions), "but publishes no scores"

@@ -14,7 +14,7 @@ from node.api.simulation.partition import SiteData
 from node.api.simulation.processes import end_process, reserve_script_process, run_in, start_process
 from node.api.simulation.separation import Separation, as_prefix
 from node.base.buffers.views import Buffer
-from node.base.messages import Message, is_warning
+from node.base.messages import Message, has_code, is_warning
 from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LearnerError
 from node.base.sandbox.dataset_cache import cache_variables, reread_cache_variables
@@ -27,6 +27,7 @@ from node.engine.training.algorithms.averaging_check import averaging_warnings
 from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.spec.privacy import GRADIENTS_CLIPPED_CODE, WEIGHTS_CLIPPED_CODE
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE
 from node.learning.spec.trained_statistics import trained_statistics
 from node.learning.worker import messages
@@ -228,6 +229,12 @@ class SimulatedSite:
         self.warnings.append(line)
 
     def warn(self, notes: Sequence[str]) -> None:
+        # A private job's share of clipped gradients changes in every round, so only its first report is shown.
+        for code in (GRADIENTS_CLIPPED_CODE, WEIGHTS_CLIPPED_CODE):
+            if code in self._warned:
+                notes = [note for note in notes if not has_code(note, code)]
+            elif any(has_code(note, code) for note in notes):
+                self._warned.add(code)
         # A warning would repeat in every round.
         lines = [Message(f"round {self.training_round}: ", note) for note in notes if note not in self._warned]
         self._warned.update(filter(is_warning, notes))

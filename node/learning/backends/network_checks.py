@@ -33,6 +33,7 @@ from node.learning.spec.trained_statistics import TrainedStatistics, trained_sta
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.local import train_rounds
 from node.learning.training.model import predict_each
+from node.learning.training.private import RoundReport
 from node.learning.training.private_gradients import FailedRows
 from node.learning.training.validation import evaluate_network
 from node.ledger.contracts.training.leaves import LEAF_VALUES
@@ -59,12 +60,14 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
     if evaluates := isinstance(recipe.model, Program) and bool(recipe.held_out):
         evaluate_network(preprocessing, initial, test)
     parameters, norm, round_s, started_s = initial, 0.0, 0.0, time.monotonic()
+    private_rounds: list[RoundReport] = []
     failures: list[FailedRows] = []
     train = partial(train_rounds, preprocessing, initial, features, labels, rounds, persons=person_indices(train_rows))
     progress: list[list[float]] = []
     statistics: list[TrainedStatistics] = []
-    trained_rounds = train(weights, on_failed_rows=failures.append, on_batchnorm_progress=progress.append)
+    trained_rounds = train(weights, on_private_round=private_rounds.append, on_batchnorm_progress=progress.append)
     for number, trained in enumerate(trained_rounds, 1):
+        failures = [report.failed for report in private_rounds if report.failed is not None]
         if failures and failures[-1].count == failures[-1].rows:
             raise LearnerError(str(failures[-1]))
         base, new = np.frombuffer(parameters, "<f4"), np.frombuffer(trained, "<f4")
@@ -89,6 +92,7 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
     if recipe.privacy is not None:
         (noiseless,) = deque(train(weights, add_noise=False), 1)
         without_noise = evaluate_network(preprocessing, noiseless, test)[0]
+    notes += [report.clipping for report in private_rounds[-1:]]
     notes += precision_notes(precision, max_update) if max_update else ()
     notes += unsaved_buffer_notes(preprocessing)
     notes += delta_warnings(canonical_json(recipe.model_dump()), published_rows)

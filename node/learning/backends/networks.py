@@ -93,7 +93,7 @@ class NetworkBackend(Backend[NetworkData]):
             rank=step.rank,
             secret=step.secret if needs_secret_seeds(data.preprocessing.recipe) else None,
             on_batchnorm_progress=progress.extend,
-            on_failed_rows=lambda failed: warnings.append(str(failed)),
+            on_private_round=lambda report: warnings.extend(report.notes),
         )
         return Contribution(
             parameters, None if math.isnan(loss) else loss, warnings=tuple(warnings), batchnorm_progress=tuple(progress)

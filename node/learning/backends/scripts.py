@@ -10,7 +10,7 @@ from typing import Final
 import numpy as np
 
 from node.base.buffers.views import Buffer
-from node.base.messages import is_warning
+from node.base.messages import has_code, is_warning
 from node.base.ml.ports import LOCAL_BYTES_MAX, LearnerError
 from node.learning.backends.interface import Contribution, DryRun, LocalJob, Model, Source, Step, Summary
 from node.learning.backends.networks import NetworkBackend, NetworkData
@@ -24,6 +24,7 @@ from node.learning.spec.families import Feature
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.spec.privacy import GRADIENTS_CLIPPED_CODE
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.sums import Values
 from node.learning.training.model import load
@@ -75,7 +76,8 @@ class ScriptBackend(NetworkBackend):
 
     def dry_run(self, job: LocalJob, test: Rows, max_update: float | None, published_rows: int) -> DryRun:
         run = super().dry_run(job, test, max_update, published_rows)
-        return replace(run, notes=(*site.sums.notes, *run.notes, *filter(is_warning, site.warnings)))
+        shown = [note for note in site.warnings if is_warning(note) or has_code(note, GRADIENTS_CLIPPED_CODE)]
+        return replace(run, notes=(*site.sums.notes, *run.notes, *shown))
 
     def contribute(self, data: NetworkData, state: bytes, step: Step) -> Contribution:
         contribution = super().contribute(data, state, step)

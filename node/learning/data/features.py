@@ -166,18 +166,21 @@ def _target_limit(recipe: Recipe) -> float:
 
 
 def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:
-    """Return sample weights, normalized to mean 1 and capped at `WEIGHT_MAX`, or None if the job has no weights."""
+    """Return sample weights, normalized to mean 1 and capped at `WEIGHT_MAX`, or None if the job has no weights.
+
+    A private job gets the rows' own weights, without class weights: see `training.private_weights`.
+    """
+    if recipe.training.class_weights and rows.labels is None:
+        raise LearnerError("class_weights needs one class per example. For masks, weight the classes in `loss`.")
+    if recipe.privacy is not None:
+        # Normalizing would let one row change how the others count.
+        return rows.weights
     if rows.weights is None and not recipe.training.class_weights:
         return None
     weights = np.ones(rows.count) if rows.weights is None else rows.weights
-    if recipe.training.class_weights:
-        if rows.labels is None:
-            raise LearnerError("class_weights needs one class per example. For masks, weight the classes in `loss`.")
+    if recipe.training.class_weights and rows.labels is not None:
         class_weights = np.array([recipe.training.class_weights.get(name, 1.0) for name in recipe.classes])
         weights = weights * class_weights[rows.labels.astype(np.int64)]
-    if recipe.privacy is not None:
-        # Normalizing would let one row change how the others count. Clipping limits heavy rows instead.
-        return weights
     # Without the cap, one heavy row could dominate the update and be revealed by it.
     normalized: Floats = np.minimum(weights / weights.mean(), WEIGHT_MAX)
     return normalized

@@ -46,7 +46,8 @@ def usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str
             "flattened them: check that the outputs have the same shape, or PyTorch broadcasts them silently"
         )
     if recipe.weight is not None:
-        yield f"the job's weight column {recipe.weight} is ignored, because load_data has no columns: weight in `loss`"
+        remedy = "weight in `loss`" if recipe.privacy is None else "use class_weights or positive_weight"
+        yield f"the job's weight column {recipe.weight} is ignored, because load_data has no columns: {remedy}"
     if isinstance(loaded, Placeholders):
         yield OWN_COUNTS_NOTE
     for name, parameters in HOOK_PARAMETERS.items():

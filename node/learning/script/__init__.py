@@ -14,7 +14,7 @@ The script is the main module of a child process of the job's worker, inside the
 | `sums`, `summand` | script | `lepton.sum`, `lepton.load_sums` and `lepton.same` |
 | `plan` | both | the file that tells the script its sums |
 | `site_sums`, `collector` | worker | gets the script's values in round 0, and gives it the totals |
-| `private_loop`, `private_training` | script | `lepton.private` |
+| `private_loop`, `private_training`, `private_classes` | script | `lepton.private` |
 | `private_jobs` | worker | gives a private script its terms |
 | `validator` | script | calls the script's `evaluate` |
 | `batchnorm` | script | measures how far a round moves the running statistics |

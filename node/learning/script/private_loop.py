@@ -3,7 +3,7 @@
 import gc
 import sys
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final, ParamSpec
@@ -15,7 +15,7 @@ from torch.optim import Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 from torch.utils.data import IterableDataset
 
-from node.base.messages import Message
+from node.base.messages import Message, is_warning, without_label
 from node.learning.program.loader import format_names
 from node.learning.script.environment import ScriptError, in_job, is_evaluation
 from node.learning.script.plan import calls
@@ -24,8 +24,7 @@ from node.learning.script.process_group import federated_module, has_process_gro
 from node.learning.script.validator import Measurement
 from node.learning.spec.privacy import SCRIPT_STEPS
 from node.learning.spec.privacy_rules import SUMS_NOT_PRIVATE
-from node.learning.training.private import NoisyRound
-from node.learning.training.private_gradients import FailedRows
+from node.learning.training.private import NoisyRound, RoundReport
 
 Arguments = ParamSpec("Arguments")
 
@@ -46,7 +45,14 @@ _NO_NOISE: Final = Message.of(
 _ONCE: Final = "Call the function that lepton.private returned exactly once in each round of lepton.rounds."
 
 
-def private(model: nn.Module, optimizer: Optimizer, dataset: Any, loss: LossFunction) -> Callable[[], float]:
+def private(
+    model: nn.Module,
+    optimizer: Optimizer,
+    dataset: Any,
+    loss: LossFunction,
+    *,
+    class_weights: Sequence[float] | torch.Tensor | None = None,
+) -> Callable[[], float]:
     """Return a function that trains `model` for one round with differential privacy.
 
     Call that function once in each round of `lepton.rounds`, in place of the loop over batches. It takes the job's
@@ -58,6 +64,9 @@ def private(model: nn.Module, optimizer: Optimizer, dataset: Any, loss: LossFunc
         optimizer: A new optimizer of the model's parameters. Every round starts with its present state and settings.
         dataset: The training examples, with a length and indices. Each must depend on only one record.
         loss: `loss(model, batch)` returns the mean loss of a batch. It must use the model that it gets.
+        class_weights: A weight for each class, such as `[1, 9]`. They are divided by the largest and applied after
+            clipping, which would cancel weights in `loss`. They must be public, not computed from this member's data.
+            Each example must be a pair `(inputs, label)`, or a dict with `labels` or `label`.
 
     Raises:
         ScriptError: An argument is invalid, or the script calls this function twice.
@@ -72,7 +81,7 @@ def private(model: nn.Module, optimizer: Optimizer, dataset: Any, loss: LossFunc
         )
     if _waiting and in_job():
         raise ScriptError("The script calls lepton.private twice. Pass one module and one optimizer for everything.")
-    loop = PrivateLoop(federated_module(model), optimizer, dataset, loss)
+    loop = PrivateLoop(federated_module(model), optimizer, dataset, loss, class_weights)
     _waiting[:] = [loop]
     return loop.train
 
@@ -87,22 +96,24 @@ class _Round:
     is_trial: bool
     """Whether no other member would see a failure."""
     trained: dict[str, torch.Tensor] | None = None
-    loss: float | None = None
+    report: RoundReport | None = None
     was_changed: bool = False
     """Whether the script changed the model before it trained."""
-    failed: FailedRows | None = None
 
 
 class PrivateLoop:
     """Connects a `PrivateTrainer` with the script's rounds. Methods raise `LearnerError`."""
 
-    def __init__(self, model: nn.Module, optimizer: Optimizer, dataset: Any, loss: LossFunction) -> None:
+    def __init__(
+        self, model: nn.Module, optimizer: Optimizer, dataset: Any, loss: LossFunction, class_weights: Any = None
+    ) -> None:
         self._model = model
         self._optimizer = optimizer
-        self._trainer = PrivateTrainer(model, optimizer, dataset, loss)
+        self._trainer = PrivateTrainer(model, optimizer, dataset, loss, class_weights)
         self._settings = _settings_of(optimizer)
         self._trainable = _trainable_names(model)
         self._round: _Round | None = None
+        self._has_warned_of_clipping = False
 
     @staticmethod
     def claim(model: nn.Module, examples: int, options: Mapping[str, object]) -> "PrivateLoop | None":
@@ -150,9 +161,14 @@ class PrivateLoop:
         """A round outside a job, which starts from the model as it is."""
         base = {name: self._model.get_parameter(name).detach().clone() for name in self._trainable}
         noisy = NoisyRound(SCRIPT_STEPS, max_grad_norm=1.0, deviation=0.0, divisor=self._trainer.count)
-        self._round = _Round(base, noisy, rate_factor=1.0, is_trial=True)
+        current = _Round(base, noisy, rate_factor=1.0, is_trial=True)
+        self._round = current
         yield
         self.end()
+        assert current.report is not None, "the round has trained"
+        if is_warning(current.report.clipping) and not self._has_warned_of_clipping:
+            self._has_warned_of_clipping = True
+            print(f"lepton: warning: {without_label(current.report.clipping)}", file=sys.stderr, flush=True)
 
     def train(self) -> float:
         """Train for one round, and return the training loss."""
@@ -160,18 +176,18 @@ class PrivateLoop:
         if current is None or current.trained is not None:
             raise ScriptError(_ONCE)
         current.was_changed = self._differs_from(current.base)
-        result = self._trainer.train(current.base, current.noisy, current.rate_factor)
-        current.trained, current.loss, current.failed = result
+        current.trained, current.report = self._trainer.train(current.base, current.noisy, current.rate_factor)
         for name, value in current.trained.items():
             self._model.get_parameter(name).detach().copy_(value)
-        if current.is_trial and current.failed is not None and current.failed.count == current.failed.rows:
-            raise ScriptError(str(current.failed))
-        return current.loss
+        failed = current.report.failed
+        if current.is_trial and failed is not None and failed.count == failed.rows:
+            raise ScriptError(str(failed))
+        return current.report.loss
 
     def end(self) -> tuple[dict[str, Any], list[bytes]]:
         """End the round, and return the reply to `train`. Its tensors are the copy's, never the script's model's."""
         current, self._round = self._round, None
-        if current is None or current.trained is None:
+        if current is None or current.trained is None or current.report is None:
             raise ScriptError(_ONCE)
         warnings: list[str] = []
         if current.was_changed or self._differs_from(current.trained):
@@ -181,13 +197,16 @@ class PrivateLoop:
         # A mistake may depend on the rows, and other members would see the round fail.
         if warnings and current.is_trial:
             raise ScriptError(_as_error(warnings[0]))
-        if current.failed is not None:
-            warnings.append(str(current.failed))
+        if current.report.failed is not None:
+            warnings.append(str(current.report.failed))
         tensors = {name: value.to("cpu", torch.float32) for name, value in (current.base | current.trained).items()}
         state = safetensors.torch.save({name: value.contiguous() for name, value in tensors.items()})
         for warning in warnings:
             print(f"lepton: {warning}", file=sys.stderr, flush=True)
-        return {"kind": "done", "loss": current.loss, "warnings": warnings, "batchnorm_progress": {}}, [state, b"", b""]
+        # This one is not printed, because an experiment tracker may record the script's output.
+        warnings.append(current.report.clipping)
+        reply = {"kind": "done", "loss": current.report.loss, "warnings": warnings, "batchnorm_progress": {}}
+        return reply, [state, b"", b""]
 
     def _differs_from(self, tensors: Mapping[str, torch.Tensor]) -> bool:
         own = {name: self._model.get_parameter(name) for name in self._trainable}

@@ -14,13 +14,20 @@ from node.learning.data.collation import collate, to_device
 from node.learning.program.loader import format_names, wrap_program_errors
 from node.learning.program.modes import training_mode
 from node.learning.script.environment import ScriptError
+from node.learning.script.private_classes import ClassWeights
 from node.learning.training.losses import custom_loss
-from node.learning.training.private import NoisyRound, take_steps
+from node.learning.training.private import NoisyRound, RoundReport, take_steps
 from node.learning.training.private_checks import PROBE_ROWS, require_independent, require_supported_layers
-from node.learning.training.private_gradients import ExampleGradients, FailedRows
+from node.learning.training.private_clipping import Clipper
+from node.learning.training.private_gradients import ExampleGradients
+from node.learning.training.private_weights import weights_examples
 
 CHUNK_ROWS_MAX: Final = 256
 """A script has no `batch_rows`, and the activations of thousands of images may not fit in memory."""
+_REMEDY: Final = (
+    "Remove the weights from the loss, and pass public ones as lepton.private(..., class_weights=[1, 9]), which apply "
+    "after clipping."
+)
 
 LossFunction = Callable[[Any, Any], torch.Tensor]
 
@@ -28,21 +35,26 @@ LossFunction = Callable[[Any, Any], torch.Tensor]
 class DatasetBatches:
     """Reads a map-style data set as `PrivateBatches`. Nothing combines its examples but stacking."""
 
-    def __init__(self, dataset: Any, indices: Sequence[int], device: torch.device) -> None:
+    def __init__(
+        self, dataset: Any, indices: Sequence[int], device: torch.device, class_weights: ClassWeights | None
+    ) -> None:
         self.rows = len(indices)
         self._dataset = dataset
         self._indices = indices
         self._device = device
+        self._class_weights = class_weights
 
     def chunks(self, number: int, rows_max: int, order: torch.Tensor | None = None) -> Iterator[torch.Tensor]:
         """Yield every row exactly once."""
         return iter(torch.split(torch.arange(self.rows), min(rows_max, CHUNK_ROWS_MAX)))
 
     def take(self, indices: torch.Tensor) -> Batch:
-        """Read these rows. Raises `ProgramError`."""
+        """Read these rows. Raises `LearnerError`."""
         with wrap_program_errors("the data set"):
             batch = collate([self._dataset[self._indices[index]] for index in indices.tolist()])
-            return Batch(to_device(batch, self._device), None, None)
+            inputs = to_device(batch, self._device)
+        weights = None if self._class_weights is None else self._class_weights.of(batch, len(indices))
+        return Batch(inputs, None, weights)
 
 
 class PrivateTrainer:
@@ -52,8 +64,11 @@ class PrivateTrainer:
     discarded, and therefore never charged. Methods raise `LearnerError`.
     """
 
-    def __init__(self, model: nn.Module, optimizer: Optimizer, dataset: Any, loss: LossFunction) -> None:
+    def __init__(
+        self, model: nn.Module, optimizer: Optimizer, dataset: Any, loss: LossFunction, class_weights: Any = None
+    ) -> None:
         _require_supported(model, optimizer)
+        self._class_weights = None if class_weights is None else ClassWeights(class_weights)
         with wrap_program_errors("copying the model and optimizer"):
             self._original = copy.deepcopy((model, optimizer))
         self._dataset = dataset
@@ -76,7 +91,8 @@ class PrivateTrainer:
         """Reject what private training cannot protect, or would train differently than written."""
         model, optimizer = copy.deepcopy(self._original)
         indices = [row * self.count // PROBE_ROWS for row in range(PROBE_ROWS)]
-        examples = ExampleGradients(None, model, DatasetBatches(self._dataset, indices, self._device), self._loss_of)
+        batches = DatasetBatches(self._dataset, indices, self._device, self._class_weights)
+        examples = ExampleGradients(model, batches, self._loss_of)
         with torch.enable_grad(), training_mode(model):
             require_supported_layers(model)
             if not examples.of_batch(torch.arange(PROBE_ROWS))[0].any():
@@ -89,8 +105,8 @@ class PrivateTrainer:
 
     def train(
         self, base: Mapping[str, torch.Tensor], noisy: NoisyRound, rate_factor: float
-    ) -> tuple[dict[str, torch.Tensor], float, FailedRows | None]:
-        """Run a round from the tensors in `base`. Return the trainable parameters, the loss and the failed rows."""
+    ) -> tuple[dict[str, torch.Tensor], RoundReport]:
+        """Run a round from the tensors in `base`. Return the trainable parameters, and what the round has measured."""
         model, optimizer = copy.deepcopy(self._original)
         tensors = dict(model.named_parameters(remove_duplicate=False)) | dict(model.named_buffers("", True, False))
         for name, value in base.items():
@@ -102,12 +118,14 @@ class PrivateTrainer:
             optimizer.step()
             model.zero_grad()
 
-        batches = DatasetBatches(self._dataset, range(self.count), self._device)
-        examples = ExampleGradients(None, model, batches, self._loss_of)
+        batches = DatasetBatches(self._dataset, range(self.count), self._device, self._class_weights)
+        examples = ExampleGradients(model, batches, self._loss_of)
+        clipper = Clipper(noisy.max_grad_norm, noisy.steps * self.count)
         with torch.enable_grad(), training_mode(model):
-            loss = take_steps(noisy, examples, batches, step)
+            remedy = _REMEDY if weights_examples(model, batches, self._loss_of) else None
+            loss = take_steps(noisy, examples, batches, step, clipper)
         trained = {name: value.detach() for name, value in model.named_parameters() if value.requires_grad}
-        return trained, loss, examples.failed
+        return trained, RoundReport(loss, examples.failed, clipper.report(remedy))
 
 
 def _require_supported(model: nn.Module, optimizer: Optimizer) -> None:

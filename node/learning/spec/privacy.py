@@ -14,6 +14,10 @@ SCRIPT_STEPS: Final = 5
 """A private script's steps per round in a draft, and outside a job."""
 PRIVACY_SETTING: Final = "lepton_privacy"
 """The key in a script's `config` for the job's `Privacy`, or None. Lepton sets it, whatever the recipe has there."""
+GRADIENTS_CLIPPED_CODE: Final = "private-gradients-clipped"
+"""The code of the note with a private round's share of clipped gradients."""
+WEIGHTS_CLIPPED_CODE: Final = "private-weights-clipped"
+"""The code of the warning that replaces that note if clipping cancels weights."""
 
 
 def hints_for_job(recipe: Recipe, read_as: Sequence[str]) -> tuple[str, ...]:

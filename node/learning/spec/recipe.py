@@ -109,7 +109,8 @@ class Recipe(StrictModel):
     weight: Text | None = None
     """The column of sample weights, which is not a feature. Rows with weight 0 are excluded.
 
-    Trees use them as they are. Other models cap them at ten times the mean, except in a private job.
+    Trees use them as they are. Other models cap them at ten times the mean. A private job doesn't, but only weights of
+    at most 1 keep their effect on a clipped gradient.
     """
     group: Text | None = None
     """The column that says which machine, sensor or person a row belongs to. Needs protocol version 6."""

@@ -88,9 +88,15 @@ class Training(StrictModel):
     weight_decay: float = Field(default=0.0, ge=0, le=100)
     """Applies to weights but not biases: an L2 penalty with `sgd`, decoupled (AdamW) with `adam`."""
     positive_weight: float = Field(default=1.0, gt=0, le=10_000)
-    """Loss weight of positive rows relative to negative ones. Only for 0/1 labels."""
+    """Loss weight of positive rows relative to negative ones. Only for 0/1 labels.
+
+    A private job applies it like `class_weights`, if each row has one label.
+    """
     class_weights: dict[Text, Annotated[float, Field(gt=0, le=10_000)]] = {}
-    """Loss weight of each class, such as `{"rare": 5}`. Unlisted classes have weight 1."""
+    """Loss weight of each class, such as `{"rare": 5}`. Unlisted classes have weight 1.
+
+    A private job divides them by the largest and applies them after clipping, even if the program has its own `loss`.
+    """
     proximal_mu: float = Field(default=0.0, ge=0, le=1000)
     """FedProx (Li et al., 2020): adds `proximal_mu * (parameters - base model)` to the gradient."""
 
@@ -120,7 +126,10 @@ class PrivacySettings(StrictModel):
     delta: float = Field(default=DEFAULT_DELTA, gt=0, lt=1)
     """The δ of that guarantee."""
     max_grad_norm: float = Field(default=1.0, ge=1e-6, le=1e6)
-    """Each example's gradient, or with `unit` each person's mean gradient, is clipped to this L2 norm."""
+    """Each example's gradient, or with `unit` each person's mean gradient, is clipped to this L2 norm.
+
+    With `unit` and class or sample weights, each row is clipped and weighted before a person's rows are averaged.
+    """
     unit: Text | None = None
     """The column that identifies a person, such as `patient_id`. ε then covers all of a person's rows at a member.
 

@@ -7,7 +7,7 @@ from node.learning.data.features import Features
 from node.learning.program.seeding import round_secret
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.training.model import train
-from node.learning.training.private_gradients import FailedRows
+from node.learning.training.private import RoundReport
 
 
 def train_rounds(
@@ -21,7 +21,7 @@ def train_rounds(
     persons: Indices | None = None,
     add_noise: bool = True,
     secret_seeds: bool = False,
-    on_failed_rows: Callable[[FailedRows], None] = lambda _failed: None,
+    on_private_round: Callable[[RoundReport], None] = lambda _report: None,
     on_batchnorm_progress: Callable[[list[float]], None] = lambda _progress: None,
 ) -> Iterator[bytes]:
     """Train without aggregation, and yield the parameters after each round. Raises `LearnerError`.
@@ -41,7 +41,7 @@ def train_rounds(
             persons=persons,
             add_noise=add_noise,
             secret=round_secret(preprocessing.recipe) if secret_seeds else None,
-            on_failed_rows=on_failed_rows,
+            on_private_round=on_private_round,
             on_batchnorm_progress=on_batchnorm_progress,
         )
         yield parameters

@@ -2,12 +2,15 @@
 
 This is DP-SGD (Abadi et al. 2016) at sampling rate 1. The rows influence the model only through `_noisy_gradient`, and
 no row can make it fail. With a `unit`, a person's mean gradient takes the place of a row's (McMahan et al. 2018).
+If such a job has weights, each row is clipped and weighted before that mean is taken, because clipping the mean would
+cancel the weight of a person's class.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+import numpy as np
 import torch
 from torch import nn
 
@@ -15,15 +18,18 @@ from node.base.ml.accounting import noise_multiplier
 from node.base.ml.noise import standard_normal
 from node.base.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.base.ml.ports import LearnerError
-from node.learning.data.arrays import Floats, Indices
+from node.learning.data.arrays import Indices
 from node.learning.data.batches import Batches
 from node.learning.data.holdout import HOLDOUT_DIVISOR
 from node.learning.program.seeding import seed_secretly
 from node.learning.spec.preprocessing import Preprocessing
+from node.learning.spec.privacy import counted_noun
 from node.learning.spec.recipe import Recipe
-from node.learning.training.losses import Loss
-from node.learning.training.private_gradients import ExampleGradients, FailedRows, PrivateBatches
+from node.learning.training.losses import loss_function
+from node.learning.training.private_clipping import Clipper, clip_factors
+from node.learning.training.private_gradients import ExampleGradients, FailedRows, PrivateBatches, RowGradients
 from node.learning.training.private_persons import PersonGroups
+from node.learning.training.private_weights import RowWeights
 
 CHUNK_VALUES_MAX: Final = 2**21
 """Limit on the per-example gradient values in memory at once, unless a single example has more."""
@@ -59,34 +65,59 @@ class NoisyRound:
         return cls(steps, privacy.max_grad_norm, privacy.max_grad_norm * multiplier, divisor, chunk_rows_max)
 
 
+@dataclass(frozen=True, slots=True)
+class RoundReport:
+    """What a round has measured without noise. It must stay on this member."""
+
+    loss: float
+    """The last step's mean loss, without weights."""
+    failed: FailedRows | None
+    clipping: str
+    """From `Clipper.report`."""
+
+    @property
+    def notes(self) -> list[str]:
+        """What the member's operator is told."""
+        if self.failed is None:
+            return [self.clipping]
+        return [str(self.failed), self.clipping]
+
+
 def train_privately(
     recipe: Recipe,
     network: nn.Module,
     batches: Batches,
-    loss_of: Loss,
+    weights: RowWeights,
     step: Callable[[], None],
     *,
     training_round: int,
     persons: Indices | None = None,
-    weights: Floats | None = None,
     add_noise: bool = True,
-) -> tuple[float, FailedRows | None]:
-    """Take one noisy step per epoch. Return the last epoch's loss and the failed rows, which must stay on this member.
+) -> RoundReport:
+    """Take one noisy step per epoch.
 
-    `batches` holds all the rows that the ledger's count covers. Held-out and unlabelled rows have `weights` of 0.
-    `step` applies and clears the parameters' gradients. A job with a `unit` needs `persons`, which identifies each
-    row's person. Only local previews may turn off `add_noise`. Raises `LearnerError`.
+    `batches` holds all the rows that the ledger's count covers, with the values of `weights`. `step` applies and clears
+    the parameters' gradients. A job with a `unit` needs `persons`, which identifies each row's person. Only local
+    previews may turn off `add_noise`. Raises `LearnerError`.
     """
     privacy = recipe.privacy
     assert privacy is not None, "the job is private"
     assert (persons is None) == (privacy.unit is None), "the rows have persons if and only if the job has a unit"
-    groups = None if persons is None else PersonGroups(persons, weights)
+    groups = None if persons is None else PersonGroups(persons, weights.values)
     # Every step uses all rows, so a step and an epoch are the same, also in the accounting.
     steps = recipe.training.steps_per_round or batches.epochs
     count = batches.rows if groups is None else groups.count
     noisy = NoisyRound.of(recipe, training_round, steps, count, add_noise=add_noise)
-    examples = ExampleGradients(recipe, network, batches, loss_of)
-    return take_steps(noisy, examples, batches, step, groups), examples.failed
+    if groups is None or weights.is_weighted:
+        trained_rows = batches.rows if weights.values is None else int(np.count_nonzero(weights.values))
+        clipper = Clipper(noisy.max_grad_norm, steps * trained_rows)
+    else:
+        clipper = Clipper(noisy.max_grad_norm, steps * groups.trained, counted_noun(privacy.unit))
+    loss_of = loss_function(weights.recipe)
+    remedy = weights.remedy(network, batches, loss_of)
+    examples = ExampleGradients(network, batches, loss_of)
+    loss = take_steps(noisy, examples, batches, step, clipper, groups, is_weighted=weights.is_weighted)
+    return RoundReport(loss, examples.failed, clipper.report(remedy))
 
 
 def take_steps(
@@ -94,13 +125,19 @@ def take_steps(
     examples: ExampleGradients,
     batches: PrivateBatches,
     step: Callable[[], None],
+    clipper: Clipper,
     groups: PersonGroups | None = None,
+    *,
+    is_weighted: bool = False,
 ) -> float:
-    """Give the parameters their noisy gradients, and call `step`, for each step. Return the last step's loss."""
+    """Give the parameters their noisy gradients, and call `step`, for each step. Return the last step's loss.
+
+    With `is_weighted`, the rows of `groups` are clipped before they are averaged.
+    """
     seed_secretly()
     loss = 0.0
     for epoch in range(1, noisy.steps + 1):
-        gradient, loss = _noisy_gradient(noisy, examples, batches, groups, epoch)
+        gradient, loss = _noisy_gradient(noisy, examples, batches, clipper, groups, is_weighted, epoch)
         for value, part in zip(examples.parameters, examples.split(gradient / noisy.divisor), strict=True):
             value.grad = part.to(value.dtype).to(value.device).view_as(value)
         step()
@@ -108,23 +145,39 @@ def take_steps(
 
 
 def _noisy_gradient(
-    noisy: NoisyRound, examples: ExampleGradients, batches: PrivateBatches, groups: PersonGroups | None, epoch: int
+    noisy: NoisyRound,
+    examples: ExampleGradients,
+    batches: PrivateBatches,
+    clipper: Clipper,
+    groups: PersonGroups | None,
+    is_weighted: bool,
+    epoch: int,
 ) -> tuple[torch.Tensor, float]:
     """Return the sum of all examples' or persons' clipped gradients plus noise, and the mean loss."""
     chunk_rows = min(noisy.chunk_rows_max, max(1, CHUNK_VALUES_MAX // examples.length))
     total = noisy.deviation * gaussian_noise(examples.length).to(examples.device)
     total_loss = 0.0
 
-    def row_gradients(chunks: Iterable[torch.Tensor]) -> Iterator[torch.Tensor]:
+    def chunks() -> Iterator[RowGradients]:
         nonlocal total_loss
-        for rows in chunks:
-            gradients, losses = examples.compute(rows)
-            total_loss += losses.sum().item()
-            yield gradients
+        for rows in batches.chunks(epoch, chunk_rows, None if groups is None else groups.order):
+            chunk = examples.compute(rows)
+            total_loss += chunk.losses.sum().item()
+            yield chunk
 
-    chunks = row_gradients(batches.chunks(epoch, chunk_rows, None if groups is None else groups.order))
-    for gradients in chunks if groups is None else groups.means(chunks):
-        total += clipped_sum(gradients, noisy.max_grad_norm)
+    def clipped(chunk: RowGradients) -> torch.Tensor:
+        return chunk.gradients.mul_(clipper.factors(chunk.gradients, chunk.weights)[:, None])
+
+    if groups is None:
+        for chunk in chunks():
+            total += clipper.factors(chunk.gradients, chunk.weights) @ chunk.gradients
+    elif is_weighted:
+        for means in groups.means(map(clipped, chunks())):
+            # A mean of clipped rows is within the norm. Clipping it keeps the guarantee independent of the weights.
+            total += clip_factors(torch.linalg.vector_norm(means, dim=1), noisy.max_grad_norm) @ means
+    else:
+        for means in groups.means(chunk.gradients for chunk in chunks()):
+            total += clipper.factors(means) @ means
     return total, total_loss / batches.rows
 
 
@@ -136,13 +189,6 @@ def with_base_buffers(preprocessing: Preprocessing, parameters: bytes, base: byt
         parts.append(memoryview(source)[start : start + 4 * tensor.length])
         start += 4 * tensor.length
     return b"".join(parts)
-
-
-def clipped_sum(gradients: torch.Tensor, norm_max: float) -> torch.Tensor:
-    """Sum the rows, each clipped to the L2 norm `norm_max`. Their norms must be finite."""
-    norms = torch.linalg.vector_norm(gradients, dim=1)
-    total: torch.Tensor = (norm_max / norms.clamp_min(norm_max)) @ gradients
-    return total
 
 
 def gaussian_noise(count: int) -> torch.Tensor:

@@ -56,7 +56,7 @@ def require_private(recipe: Recipe, network: nn.Module, loss_of: Loss, rows: Row
     with training_mode(place(network), recipe):
         require_supported_layers(network)
         if (batches := _probe_batches(recipe, rows, next(network.parameters()).device)) is not None:
-            require_independent(network, ExampleGradients(recipe, network, batches, loss_of))
+            require_independent(network, ExampleGradients(network, batches, loss_of))
 
 
 def require_independent(network: nn.Module, examples: ExampleGradients) -> None:
@@ -88,13 +88,18 @@ def _probe_batches(recipe: Recipe, rows: Rows | None, device: torch.device) -> B
 
 def require_supported_layers(network: nn.Module) -> None:
     """Raise `ProgramError` for a layer that mixes examples or records them. The network must be in training mode."""
-    if names := [
-        name
-        for name, layer in network.named_modules()
-        if isinstance(layer, _BatchNorm) and (layer.training or layer.running_mean is None)
-    ]:
+    batch_norms = {name: layer for name, layer in network.named_modules() if isinstance(layer, _BatchNorm)}
+    mixing = {name: layer for name, layer in batch_norms.items() if layer.training or layer.running_mean is None}
+    if names := [name for name, layer in mixing.items() if not layer.affine or layer.running_mean is None]:
         raise _incompatible(
-            f"BatchNorm ({format_names(names)}) mixes the examples of a batch. Use GroupNorm or LayerNorm instead"
+            f"BatchNorm ({format_names(names)}) mixes the examples of a batch, and cannot be frozen without `affine` "
+            "and `track_running_stats`. Use GroupNorm or LayerNorm instead"
+        )
+    if mixing:
+        raise _incompatible(
+            f"BatchNorm ({format_names(list(mixing))}) mixes the examples of a batch. Freeze each such layer with "
+            "layer.requires_grad_(False) when you build the model, which keeps its pretrained statistics. Without "
+            "pretrained statistics, use GroupNorm or LayerNorm instead"
         )
     if names := [
         name or type(layer).__name__
@@ -153,7 +158,8 @@ def _require_separable(network: nn.Module, examples: ExampleGradients, *, is_ran
     raise _incompatible(
         "one example's loss depends on the other examples in its batch, as with a Cox, ranking or contrastive loss, or "
         "a mean that is weighted by class or over all tokens. Define `loss` to compute each example's loss "
-        'separately (reduction="none"), and return their plain mean'
+        'separately (reduction="none"), and return their plain mean. To weight classes, use `class_weights` instead of '
+        "weights in the loss, which clipping would cancel"
     )
 
 

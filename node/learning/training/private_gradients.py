@@ -9,7 +9,7 @@ import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 import torch
 from torch import nn
@@ -17,8 +17,7 @@ from torch.utils._pytree import tree_flatten, tree_unflatten
 
 from node.base.ml.ports import LearnerError
 from node.learning.data.batches import Batch
-from node.learning.program.loader import program_function, wrap_program_errors
-from node.learning.spec.recipe import Recipe
+from node.learning.program.loader import wrap_program_errors
 from node.learning.training.losses import Loss
 
 _COPIES: Final = (1, 2)
@@ -50,11 +49,19 @@ class FailedRows:
         return f"{self.count} of {self.rows} rows failed in private training, and counted as zero. {self.reason}"
 
 
+class RowGradients(NamedTuple):
+    """The results of some rows, in float64."""
+
+    gradients: torch.Tensor
+    """They have shape (rows, values), and are multiplied by the weights."""
+    losses: torch.Tensor
+    weights: torch.Tensor
+
+
 class ExampleGradients:
     """The gradients of a network's trainable parameters, as flat float64 vectors."""
 
-    def __init__(self, recipe: Recipe | None, network: nn.Module, batches: PrivateBatches, loss_of: Loss) -> None:
-        """A script's own process has no `recipe`."""
+    def __init__(self, network: nn.Module, batches: PrivateBatches, loss_of: Loss) -> None:
         self.parameters = [value for value in network.parameters() if value.requires_grad]
         self.length = sum(value.numel() for value in self.parameters)
         device = self.parameters[0].device
@@ -63,8 +70,6 @@ class ExampleGradients:
         self._network = network
         self._batches = batches
         self._loss_of = loss_of
-        # A program's `loss` ignores sample weights, as in other jobs, but held-out rows still count as zero.
-        self._is_weighted = recipe is not None and program_function(recipe, "loss") is None
         self._vmap_copies: dict[tuple[Any, ...], int | None] = {}
         """For each shape of example that the round has seen, its number of copies under vmap, or None for the loop."""
         self._failed: set[int] = set()
@@ -75,8 +80,8 @@ class ExampleGradients:
         """The rows that `compute` has counted as zero so far."""
         return FailedRows(len(self._failed), self._batches.rows, self._reason) if self._failed else None
 
-    def compute(self, rows: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
-        """Return weighted gradients of shape (rows, `length`), and the losses. Both are zero for a row that fails.
+    def compute(self, rows: torch.Tensor) -> RowGradients:
+        """Return the rows' weighted gradients and their losses. Both are zero for a row that fails.
 
         It never raises an exception, because other members would see the failure and learn that such a row exists.
         """
@@ -93,14 +98,16 @@ class ExampleGradients:
                 return self._compute_each(rows.chunk(2))
             self._record_failure(rows, str(error))
             zeros = torch.zeros(1, self.length, dtype=torch.float64, device=self.device)
-            return zeros, zeros[:, 0].clone()
+            return RowGradients(zeros, zeros.new_zeros(1), zeros.new_zeros(1))
+        weights = torch.ones_like(losses)
         if batch.weights is not None:
-            gradients *= (batch.weights if self._is_weighted else batch.weights > 0).to(self.device)[:, None]
+            weights = self._as_float64(batch.weights)
+            gradients *= weights[:, None]
         is_invalid = ~torch.linalg.vector_norm(gradients, dim=1).isfinite()
         if is_invalid.any():
             self._record_failure(rows[is_invalid.cpu()], _NOT_FINITE)
             gradients[is_invalid] = 0
-        return gradients, losses.nan_to_num(0, 0, 0)
+        return RowGradients(gradients, losses.nan_to_num(0, 0, 0), weights)
 
     def of_example(self, row: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
         """Like `of_batch`, for one row."""
@@ -126,9 +133,9 @@ class ExampleGradients:
         """Split the last dimension into one view per parameter."""
         return torch.split(flat, [value.numel() for value in self.parameters], dim=-1)
 
-    def _compute_each(self, parts: Sequence[torch.Tensor]) -> tuple[torch.Tensor, torch.Tensor]:
-        gradients, losses = zip(*map(self.compute, parts), strict=True)
-        return torch.cat(gradients), torch.cat(losses)
+    def _compute_each(self, parts: Sequence[torch.Tensor]) -> RowGradients:
+        gradients, losses, weights = zip(*map(self.compute, parts), strict=True)
+        return RowGradients(torch.cat(gradients), torch.cat(losses), torch.cat(weights))
 
     def _record_failure(self, rows: torch.Tensor, reason: str) -> None:
         self._failed.update(rows.tolist())

@@ -1,4 +1,4 @@
-"""Averages each person's gradients, so that a private job can clip them once."""
+"""Averages each person's gradients, so that a private job can bound that person's influence."""
 
 from collections.abc import Iterable, Iterator
 
@@ -20,7 +20,10 @@ class PersonGroups:
         self._ranks = np.repeat(np.arange(self.count), sizes)
         """The person at each position of `order`, numbered from 0."""
         is_counted = np.ones(len(order)) if weights is None else weights[order] > 0
-        self._sizes = np.maximum(np.bincount(self._ranks, is_counted), 1.0)
+        counted_rows = np.bincount(self._ranks, is_counted)
+        self.trained = int(np.count_nonzero(counted_rows))
+        """The number of persons who have a row with a positive weight."""
+        self._sizes = np.maximum(counted_rows, 1.0)
         self._ends = np.cumsum(sizes)
 
     def means(self, chunks: Iterable[torch.Tensor]) -> Iterator[torch.Tensor]:

@@ -215,6 +215,17 @@ def test_masks_change_only_the_rounding_and_noise_changes_every_run(table):
     assert (parameters(privacy={"epsilon": 4}) != parameters(privacy={"epsilon": 4})).any()
 
 
+@pytest.mark.tier("release")
+def test_each_site_reports_its_share_of_clipped_examples_once(table, capsys):
+    job = network_job(MLP) | {"rounds": 3, "privacy": {"epsilon": 4}}
+    job["recipe"]["columns"] = [{"kind": "numeric", "name": "x", "range": [-4, 4]}]
+
+    result = lepton.simulate(job_file(table, job), table, sites=2)
+
+    assert "".join(capsys.readouterr()).count("private training clipped") == 2
+    assert not result.warnings
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [

@@ -58,8 +58,8 @@ def test_an_excluded_person_contributes_zero(tmp_path, monkeypatch, changes):
         preprocessing, base, *training_data(preprocessing, padded), persons=person_indices(padded), **options
     )
 
-    table[is_excluded, 3] = 0
     shapes = {tensor.name: tensor.shape for tensor in preprocessing.layout}
-    expected = private.in_plain_pytorch(shapes, np.frombuffer(base, "<f4"), table)
+    start, has_weights = np.frombuffer(base, "<f4"), recipe.weight is not None
+    expected = private.in_plain_pytorch(shapes, start, table[~is_excluded], clips_rows=has_weights)
     np.testing.assert_allclose(np.frombuffer(new, "<f4"), expected, atol=2e-6)
     assert (published_count(rows), suspected_codes(recipe, rows)) == (private.PERSONS, [])

@@ -91,6 +91,32 @@ def test_one_row_moves_the_committed_update_by_at_most_the_clipping_norm(tmp_pat
     assert np.linalg.norm(difference) == pytest.approx(NORM / ROWS, rel=2e-3)
 
 
+@pytest.mark.parametrize(("site", "share"), [("a", 1 / 8), ("b", 1), ("c", 1 / 4)])
+def test_a_clipped_row_counts_with_its_class_weight_divided_by_the_largest(tmp_path, site, share):
+    changes = {
+        "label": RECIPE["columns"][1],
+        "columns": RECIPE["columns"][:1],
+        "training": RECIPE["training"] | {"class_weights": {"b": 8, "c": 2}},
+        "add_noise": False,
+    }
+    without = committed(write_rows(tmp_path / "without.csv"), **changes)
+
+    difference = committed(write_rows(tmp_path / "with.csv", f"100,{site},1,1"), **changes) - without
+
+    assert np.linalg.norm(difference) == pytest.approx(share * NORM / ROWS, rel=1e-2)
+
+
+@pytest.mark.parametrize(("weight", "severity"), [(1000, "warning"), (0.5, "note")])
+def test_a_dry_run_warns_if_clipping_cancels_sample_weights(tmp_path, weight, severity):
+    path = tmp_path / "rows.csv"
+    lines = [f"{25 + row},a,{weight if row % 5 == 0 else 1},{row % 2}\n" for row in range(ROWS)]
+    path.write_text("age,site,weight,ill\n" + "".join(lines))
+
+    notes = try_job(recipe_json(), path, 1).notes
+
+    assert [note.severity for note in notes if "private training clipped" in note] == [severity]
+
+
 def test_the_committed_update_has_fresh_noise_of_the_calibrated_size(tmp_path):
     path, wide = write_rows(tmp_path / "rows.csv"), {"kind": "mlp", "hidden": [1000]}
     noiseless = committed(path, model=wide, add_noise=False)

@@ -113,7 +113,7 @@ def recipe_with(source=""):
 def gradients_for(network, recipe, inputs=CODES):
     examples = Examples(Pairs(inputs, LABELS), np.arange(len(LABELS)))
     batches = Batches(recipe, examples, None, None, "", next(network.parameters()).device, print)
-    return ExampleGradients(recipe, network, batches, loss_function(recipe))
+    return ExampleGradients(network, batches, loss_function(recipe))
 
 
 def plain_gradients(network, inputs=CODES):
@@ -142,7 +142,7 @@ def test_gradients_equal_those_of_a_plain_loop(name):
     examples, expected = gradients_for(network, recipe_with()), plain_gradients(network)
     network.register_forward_pre_hook(lambda *_: calls.append(None))
 
-    gradients, _ = examples.compute(ROWS)
+    gradients = examples.compute(ROWS).gradients
 
     assert_close(gradients, expected, 0.02 if name == "autocast" else 1e-5)
     assert examples.failed is None
@@ -209,7 +209,7 @@ def test_a_failed_row_is_zero_and_is_reported_once(name):
     codes[5, 0] = 7
     examples = gradients_for(network, recipe_with(), codes)
 
-    gradients, _ = [examples.compute(ROWS) for _ in range(2)][-1]
+    gradients = [examples.compute(ROWS) for _ in range(2)][-1].gradients
 
     assert not gradients[5].any()
     assert_close(gradients[ROWS != 5], plain_gradients(network)[ROWS != 5], 1e-4)

@@ -1,7 +1,8 @@
-"""Person-level differential privacy: each person's gradients are averaged and clipped once."""
+"""Person-level differential privacy: a person's mean gradient is within the clipping norm."""
 
 import json
 import math
+import re
 
 import numpy as np
 import pytest
@@ -99,32 +100,38 @@ def prepared(**changes):
     return prepare_from(recipe, combine(recipe, {}), start)
 
 
-def trained(path, *, add_noise=False, on_failed_rows=print, **changes):
+def trained(path, *, add_noise=False, on_private_round=print, **changes):
     """Return the parameters before and after a round."""
     preprocessing, base = prepared(**changes)
     rows, _ = split_holdout(preprocessing.recipe, read_rows(preprocessing.recipe, path, labelled=True), path, KEY)
-    options = {"persons": person_indices(rows), "add_noise": add_noise, "on_failed_rows": on_failed_rows}
+    options = {"persons": person_indices(rows), "add_noise": add_noise, "on_private_round": on_private_round}
     data = training_data(preprocessing, rows)
     new, _ = train(preprocessing, base, *data, training_round=1, stream="a", progress=print, **options)
     shapes = {tensor.name: tensor.shape for tensor in preprocessing.layout}
     return shapes, np.frombuffer(base, "<f4"), np.frombuffer(new, "<f4")
 
 
-def in_plain_pytorch(shapes, base, table, divisor=PERSONS):
-    """One backward pass for each person, on the mean of their weighted losses."""
+def in_plain_pytorch(shapes, base, table, divisor=PERSONS, *, clips_rows=True, class_weights=(1, 1)):
+    """One backward pass for each row, or without `clips_rows` for each person."""
     parts = torch.tensor(base).double().split([math.prod(shape) for shape in shapes.values()])
     tensors = {name: part.view(shapes[name]).clone().requires_grad_() for name, part in zip(shapes, parts, strict=True)}
     bias_1, weight_1, bias_2, weight_2 = (tensors[name] for name in sorted(tensors))
+
+    def clipped_gradient(rows, scale=1):
+        logits = (torch.relu(rows[:, 1:3] @ weight_1.T + bias_1) @ weight_2.T + bias_2)[:, 0]
+        loss = scale * nn.functional.binary_cross_entropy_with_logits(logits, rows[:, 4])
+        gradient = nn.utils.parameters_to_vector(torch.autograd.grad(loss, list(tensors.values())))
+        return gradient * min(1, NORM / gradient.norm())
+
+    def weighted_gradient(row):
+        weight = row[3] * class_weights[int(row[4])]
+        return min(weight, 1) * clipped_gradient(row[None], max(weight, 1))
+
     for _ in range(EPOCHS):
         total = 0
         for person in np.unique(table[:, 0]):
             own = torch.tensor(table[table[:, 0] == person])
-            logits = (torch.relu(own[:, 1:3] @ weight_1.T + bias_1) @ weight_2.T + bias_2)[:, 0]
-            nn.functional.binary_cross_entropy_with_logits(logits, own[:, 4], own[:, 3]).backward()
-            nn.utils.clip_grad_norm_(tensors.values(), NORM)
-            total += torch.cat([value.grad.reshape(-1) for value in tensors.values()])
-            for value in tensors.values():
-                value.grad = None
+            total += sum(map(weighted_gradient, own)) / len(own) if clips_rows else clipped_gradient(own)
         flat = nn.utils.parameters_to_vector(tensors.values()).detach()
         nn.utils.vector_to_parameters(flat - RATE * total / divisor, tensors.values())
     return nn.utils.parameters_to_vector(tensors.values()).detach().numpy()
@@ -144,13 +151,41 @@ def test_training_equals_a_per_person_loop_in_plain_pytorch(tmp_path, changes):
     np.testing.assert_allclose(new, in_plain_pytorch(shapes, base, table), atol=2e-6)
 
 
-def test_a_program_groups_its_examples_with_group_ids(tmp_path):
+@pytest.mark.parametrize("changes", [{"weight": None}, loading_program()], ids=["column", "group_ids"])
+def test_without_weights_a_persons_mean_is_clipped_once(tmp_path, changes):
+    table, reports = visits(), []
+
+    shapes, base, new = trained(write(tmp_path / "rows.csv", table), on_private_round=reports.append, **changes)
+
+    np.testing.assert_allclose(new, in_plain_pytorch(shapes, base, table, clips_rows=False), atol=2e-6)
+    assert re.search(r"clipped \d+% of the (persons|groups)' gradients", reports[0].clipping)
+
+
+@pytest.mark.parametrize("changes", [{"weight": None}, loading_program()], ids=["column", "group_ids"])
+def test_with_class_weights_rows_are_clipped_then_weighted_then_averaged(tmp_path, changes):
     table = visits()
     table[:, 3] = 1
+    training = TRAINING | {"positive_weight": 9}
 
-    shapes, base, new = trained(write(tmp_path / "rows.csv", table), **loading_program())
+    shapes, base, new = trained(write(tmp_path / "rows.csv", table), training=training, **changes)
 
-    np.testing.assert_allclose(new, in_plain_pytorch(shapes, base, table), atol=2e-6)
+    np.testing.assert_allclose(new, in_plain_pytorch(shapes, base, table, class_weights=(1 / 9, 1)), atol=2e-6)
+
+
+@pytest.mark.parametrize(("weight", "label", "share"), [(1e30, 1, 1), (1e30, 0, 1), (1, 1, 1), (1, 0, 1 / 9)])
+def test_one_person_moves_the_sum_by_at_most_the_norm_whatever_the_weights(tmp_path, weight, label, share):
+    table = visits()
+    is_changed = table[:, 0] == 0
+    table[is_changed, 1:] = 2, -2, weight, label
+    privacy = PRIVACY | {"max_grad_norm": 0.01}
+    changes = {"training": TRAINING | {"epochs": 1, "positive_weight": 9}, "privacy": privacy}
+    sums = []
+
+    for rows, persons in ((table, PERSONS), (table[~is_changed], PERSONS - 1)):
+        _, base, new = trained(write(tmp_path / "rows.csv", rows), **changes)
+        sums.append((new - base) * persons / RATE)
+
+    assert np.linalg.norm(sums[0] - sums[1]) == pytest.approx(0.01 * share, rel=5e-3)
 
 
 def test_a_program_cannot_regroup_the_persons_of_a_column(tmp_path):
@@ -180,14 +215,14 @@ def test_held_out_persons_count_as_zero(tmp_path):
 
 
 def test_rows_that_fail_or_overflow_count_as_zero_in_their_persons_mean(tmp_path):
-    table, failures = visits(), []
+    table, reports = visits(), []
     bad = np.flatnonzero(table[:, 0] == 0)[[0, 6, 39]]
     zeroed = table.copy()
     zeroed[bad, 3], table[bad, 1] = 0, (9, 8, 9)
 
-    shapes, base, new = trained(write(tmp_path / "rows.csv", table), on_failed_rows=failures.append, **program())
+    shapes, base, new = trained(write(tmp_path / "rows.csv", table), on_private_round=reports.append, **program())
 
-    assert [failed.count for failed in failures] == [3]
+    assert [report.failed.count for report in reports] == [3]
     np.testing.assert_allclose(new, in_plain_pytorch(shapes, base, zeroed), atol=2e-6)
 
 
@@ -249,7 +284,9 @@ def test_a_dry_run_and_cross_validation_split_and_count_persons(tmp_path):
     trial = try_job(recipe, path, 2)
 
     assert (trial.rows, trial.trained_on, trial.held_out.rows) == (20, 15 * 7, 5 * 7)
-    assert [note for note in trial.notes if "too large for 20 persons" in note] == list(trial.notes)
+    clipping, delta = trial.notes
+    assert "of the examples' gradients" in clipping
+    assert "too large for 20 persons" in delta
     assert [evaluate_fold(recipe, path, 1, fold, 3).rows for fold in range(3)] == [49, 49, 42]
 
 

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import torch
 
+from node.base.messages import is_warning
 from node.base.ml.ports import LearnerError
 from node.learning.data.batches import Batches
 from node.learning.data.datasets import Examples, Pairs
@@ -37,22 +38,22 @@ def _programs_enabled(monkeypatch, tmp_path):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
 
 
-def recipe_json(model, extra=""):
+def recipe_json(model, extra="", **training):
     source = f"import torch\nfrom torch import nn\n{extra}\ndef build_model(config):\n    return {model}\n"
     recipe = {
         "label": "y",
         "columns": [{"kind": "numeric", "name": name, "range": [-2, 2], "indicate_missing": False} for name in "ab"],
         "model": {"kind": "program", "source": source},
-        "training": {"epochs": 1, "batch_rows": 5, "optimiser": "sgd", "learning_rate": 1},
+        "training": {"epochs": 1, "batch_rows": 5, "optimiser": "sgd", "learning_rate": 1, **training},
         "privacy": {"epsilon": 4, "rounds": 2},
         "seed": 0,
     }
     return json.dumps(recipe).encode()
 
 
-def propose(model, extra=""):
+def propose(model, extra="", **training):
     """Return the preprocessing and initial parameters of a private job, as its proposer would build them."""
-    recipe, start = with_start_file(JobSpec.parse(recipe_json(model, extra)).recipe)
+    recipe, start = with_start_file(JobSpec.parse(recipe_json(model, extra, **training)).recipe)
     return prepare_from(recipe, combine(recipe, {}), start)
 
 
@@ -85,8 +86,9 @@ def loss(expression):
 @pytest.mark.parametrize(
     ("model", "extra", "reason"),
     [
-        (f"nn.Sequential(nn.BatchNorm1d(2), {LINEAR})", "", "BatchNorm"),
-        (f"nn.Sequential(nn.BatchNorm1d(2, affine=False, track_running_stats=False), {LINEAR})", "", "BatchNorm"),
+        (f"nn.Sequential(nn.BatchNorm1d(2), {LINEAR})", "", r"BatchNorm.* Freeze .*requires_grad_\(False\)"),
+        (f"nn.Sequential(nn.BatchNorm1d(2, affine=False), {LINEAR})", "", "cannot be frozen"),
+        (f"nn.Sequential(nn.BatchNorm1d(2, track_running_stats=False), {LINEAR})", "", "cannot be frozen"),
         (LINEAR, "def train(model, batches, config): pass", "defines `train`"),
         (LINEAR, "def collate(examples): pass", "defines `collate`"),
         (LINEAR, loss("-((scores - scores.logcumsumexp(0)) * y).mean()"), "depends on the other examples"),
@@ -141,6 +143,24 @@ def test_a_row_on_which_the_program_fails_counts_as_zero():
     assert noiseless_update(preprocessing, base, not_a_number) == pytest.approx(expected, abs=1e-6)
 
 
+def test_class_weights_also_apply_to_a_programs_own_loss():
+    own = loss("nn.functional.binary_cross_entropy_with_logits(scores, y)")
+
+    update = noiseless_update(*propose(LINEAR, own, positive_weight=4))
+
+    assert update == pytest.approx(noiseless_update(*propose(LINEAR, positive_weight=4)), abs=1e-6)
+    assert update != pytest.approx(noiseless_update(*propose(LINEAR, own)), abs=1e-2)
+
+
+def test_a_dry_run_warns_of_weights_in_a_programs_loss(tmp_path):
+    weighted = loss("nn.functional.binary_cross_entropy_with_logits(scores, y, pos_weight=torch.tensor(9.0))")
+
+    trial = try_job(recipe_json(LINEAR, weighted), write_rows(tmp_path / "rows.csv", 0), 1)
+
+    (warning,) = filter(is_warning, trial.notes)
+    assert "set `class_weights` or `positive_weight`" in warning
+
+
 def write_rows(path, large):
     """Write 40 rows. The first `large` ones fail in training with `FAILS_IF_LARGE`."""
     path.write_text("a,b,y\n" + "".join(f"{1.9 if row < large else row / 99},0,{row % 2}\n" for row in range(40)))
@@ -156,9 +176,10 @@ def test_the_worker_reports_failed_rows_and_completes_the_round(tmp_path):
 
     *progress, (header, (parameters,)) = replies
     reply = TrainReply.model_validate_json(json.dumps(header | {"parts": [len(parameters)]}))
-    (warning,) = checked_training(preprocessing.recipe, reply, parameters).warnings
+    warning, clipping = checked_training(preprocessing.recipe, reply, parameters).warnings
     assert warning.startswith("3 of 40 rows failed in private training")
     assert "too large" in warning
+    assert clipping.startswith("private training clipped")
     assert {header["line"] for header, _ in progress} == {"epoch 1 of 1"}
 
 
@@ -215,7 +236,7 @@ def test_ignored_elements_of_one_mask_do_not_scale_the_gradients_of_other_exampl
     examples = Examples(Pairs(torch.ones(3, 1, 4), masks), np.arange(3))
     batches = Batches(recipe, examples, None, None, "", torch.device("cpu"), print)
 
-    gradients = ExampleGradients(recipe, network, batches, loss_function(recipe))
+    gradients = ExampleGradients(network, batches, loss_function(recipe))
     beside_full, beside_ignored = (gradients.compute(torch.tensor([0, other]))[0][0] for other in (1, 2))
 
     assert beside_full.any()
