@@ -40,7 +40,8 @@ from node.learning.script.shards import split_state
 from node.learning.script.site_sums import SiteSums
 from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
-from node.learning.spec.variables import EVALUATION_VARIABLE, WORKERS_VARIABLE
+from node.learning.spec.site_arguments import with_choices
+from node.learning.spec.variables import EVALUATION_VARIABLE, SITE_ARGUMENTS_VARIABLE, WORKERS_VARIABLE
 from node.learning.training.scores import NoScores, Score
 from node.learning.training.tensor_views import gather_tensors, view_tensors
 
@@ -128,6 +129,7 @@ class ScriptProgram:
         arguments = config.get("arguments", ())
         if not isinstance(arguments, list | tuple) or not all(isinstance(word, str) for word in arguments):
             raise ScriptError('The script\'s `arguments` must be a list of strings, such as ["--lr", "0.1"].')
+        arguments = with_choices(arguments, os.environ.get(SITE_ARGUMENTS_VARIABLE, "").split())
         if config.get(torchrun.SETTING) == torchrun.REQUIRED:
             environment |= torchrun.rank_variables(0, 1)
         site.is_private = config.get(PRIVACY_SETTING) is not None
