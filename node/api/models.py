@@ -15,6 +15,7 @@ from node.api.datasets.memory_tables import table_in_memory
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
+from node.api.training import model_exports as exports
 from node.api.training.approved_rows import approved_data_of, approved_rows
 from node.api.training.model_arguments import is_model_file as is_model_file
 from node.api.training.model_arguments import reading_hints as reading_hints
@@ -26,6 +27,7 @@ from node.api.training.model_files import (
     excluded_tensors,
     local_tensors,
     read_model_file,
+    reject_missing_model,
     require_training,
 )
 from node.api.training.plots import check_plot, write_plot
@@ -37,7 +39,6 @@ from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.buffers.views import Buffer
 from node.base.extras import optional_imports
-from node.base.messages import Message
 from node.base.read_hints import code_hints
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
@@ -333,8 +334,16 @@ class Models:
         async with approved_rows(self._session, job, version) as (source, split):
             return await run_in_thread(lambda: run_finetuning(source, split))
 
-    async def export(self, model: Path | str, out: Path | str, *, data: Path | str | None = None) -> None:
-        """Export a model to ONNX with its preprocessing, as a PyTorch state dict, or as an XGBoost model.
+    async def export(
+        self,
+        model: Path | str,
+        out: Path | str,
+        *,
+        data: Path | str | None = None,
+        trained_only: bool = False,
+        peft: bool = False,
+    ) -> None:
+        """Export a model to ONNX with its preprocessing, as a PyTorch state dict or PEFT adapter, or for XGBoost.
 
         Args:
             model: The model's name or path.
@@ -342,15 +351,23 @@ class Models:
                 Trees need a .onnx file, or a .json file for XGBoost, whose input is the result of `features`.
             data: Sample input for ONNX, required if the program loads its own data. Only its shape is exported.
                 For a training script with frozen layers, data that it can load. The default is the approved data.
+            trained_only: Leave the frozen tensors out of the state dict. Load it with `strict=False`.
+            peft: Write a training script's adapter to the folder `out`, for `PeftModel.from_pretrained`.
 
         Raises:
             InvalidArgument: `out` is the model file itself, the model has no such format, or the `onnx` extra is not
                 installed.
         """
         target = export_format(Path(out))
+        exports.require_export_options(Path(out), trained_only=trained_only, peft=peft)
         if Folder(self._session.folder).settings.exists():
             job = None if is_model_file(model) else await self._session.find("job", str(model).partition("/")[0])
             await self._session.require_record("model-export-started", job=job, model=model, to=out)
+        if peft or trained_only:
+            path, _ = await self._file_of(model)
+            write = exports.export_peft if peft else exports.export_trained
+            await run_in_thread(lambda: write(self._session, path, Path(out)))
+            return
         if target is Feature.STATE_DICT:
             await self._export_tensors(model, Path(out), data)
             return
@@ -435,7 +452,7 @@ class Models:
         else:
             raise InvalidArgument(
                 "the model has tensors, such as frozen layers, that only its training script can build; give it "
-                "data that it can load with --data PATH"
+                "data that it can load with --data PATH, or leave them out with --trained-only"
             )
 
     async def _job_of(self, model: str) -> Job:
@@ -467,17 +484,7 @@ class Models:
         for version in await self.list(id_.hex()):
             if str(version["training_round"]) == round_ if round_ else version["is_result"]:
                 return id_, version
-        details = require_training(await self._job_of(model))
-        family, state = JobSpec.from_json(details["recipe"]).family, details["state"]
-        if state == "done" and round_:
-            family.require(Feature.ROUND_MODELS, InvalidArgument, advice=f"use {job} instead of {model}")
-        if not family.supports(Feature.ROUND_MODELS):
-            raise InvalidArgument(
-                f"job {job} has no model: {family.name} have one only when their job is done, and its state is {state}"
-            )
-        raise InvalidArgument(
-            Message.of("there is no model {model}; to list them: {lepton model list} {job}", model=model, job=job)
-        )
+        reject_missing_model(require_training(await self._job_of(model)), model)
 
 
 async def read_model(session: Session, model: Path | str) -> Buffer:

@@ -15,6 +15,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Logistic, Perceptron, Program
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import Training
+from node.learning.spec.shared_tables import TABLES_SETTING
 from node.learning.spec.site_arguments import describe_declared
 from node.learning.spec.split_rule import ByGroup, ByTime, split_rule
 from node.learning.spec.trees import Trees
@@ -108,6 +109,8 @@ def _program_rows(program: Program, translate: Translations) -> Iterator[Row]:
     config = dict(program.config)
     config.pop(INITIAL_ARRAYS, None)
     if program.family.is_resident:
+        # The protections name the tables.
+        config.pop(TABLES_SETTING, None)
         script, arguments = config.pop("script"), config.pop("arguments", ())
         words = (script, *(arguments if isinstance(arguments, tuple) else (arguments,)))
         yield translate("Command"), shlex.join(map(str, words))

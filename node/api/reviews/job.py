@@ -18,6 +18,7 @@ from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import counted_noun
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.shared_tables import SHARED_TABLES
 from node.learning.spec.site_arguments import describe_declared
 from node.learning.spec.statistics import waived_protections
 
@@ -26,6 +27,7 @@ _WARNINGS: Final = (
     *(protections.ONE_CONTRIBUTOR, protections.TWO_CONTRIBUTORS, protections.SIXTEEN_BITS, protections.ROTATED),
     *(evaluation_text.VISIBLE, evaluation_text.NO_MINIMUM, evaluation_text.TRAINED_HERE),
     *(protections.SUMS_COMPUTED, protections.SUMS_EXACT, protections.SUMS_UNMASKED, protections.SUMS_ALONE),
+    SHARED_TABLES,
 )
 """The sentences on a job's protections that say that they are weaker than they seem."""
 

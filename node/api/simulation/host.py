@@ -59,6 +59,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         from node.api.simulation.naive import compare_at_sites
         from node.api.simulation.report import Report
         from node.api.simulation.sites import SimulatedSite
+    from node.api.simulation.table_rows import exclusive_rows_warnings
 
     report = Report()
     if request.job.suffix == ".safetensors":
@@ -85,6 +86,8 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         for site in sites:
             for warning in site.worker.findings:
                 report.note(Message(site.org, ": ", warning))
+        for warning in exclusive_rows_warnings(site.worker.rows_file for site in sites):
+            report.note(warning)
         scored = [site for site in sites if site.org in best.scores]
         naive = asyncio.run(compare_at_sites(file.read_bytes(), scored, federation.shares))
     stopped_because = report.ending(job, federation.view, federation.boosting)

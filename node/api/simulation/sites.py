@@ -17,6 +17,7 @@ from node.base.buffers.views import Buffer
 from node.base.messages import Message, has_code, is_warning
 from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LearnerError
+from node.base.ml.vectors import vector_in
 from node.base.sandbox.dataset_cache import cache_variables, reread_cache_variables
 from node.base.sandbox.extra_files import ExtraFiles
 from node.base.sandbox.framing import FRAME_BYTES_MAX, HEAD, read_head, write_frame
@@ -29,6 +30,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.privacy import GRADIENTS_CLIPPED_CODE, WEIGHTS_CLIPPED_CODE
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE
+from node.learning.spec.shared_tables import ROWS_FILE_VARIABLE
 from node.learning.spec.trained_statistics import trained_statistics
 from node.learning.worker import messages
 from node.learning.worker.launch import BACKEND_VARIABLE
@@ -65,7 +67,10 @@ class SiteWorker:
         self.findings: list[str] = []
         """The warnings of those tests, without repetitions."""
         outputs.mkdir(parents=True, exist_ok=True)
-        arguments = (speaker, site_environment(job), outputs, job.spec.family.is_resident, job.script)
+        self.rows_file = Path(tempfile.mkdtemp(), "rows.safetensors")
+        """Where a script stores the rows of its tables that it has changed."""
+        environment = site_environment(job) | {ROWS_FILE_VARIABLE: str(self.rows_file)}
+        arguments = (speaker, environment, outputs, job.spec.family.is_resident, job.script)
         self._process = run_in(start_process(), speaker, _serve, *arguments, _separation(job, data, outputs))
         self.process_id = self._process.pid
 
@@ -101,9 +106,9 @@ class SiteWorker:
             if isinstance(request, messages.FinishRequest):
                 self.findings += reply.warnings
         if self.checks_averaging and isinstance(reply, messages.TrainReply) and not self.findings:
-            layers = trained_statistics(
-                read_preprocessing(bytes(parts[0])), bytes(parts[-1]), body[0], reply.batchnorm_progress
-            )
+            preprocessing = read_preprocessing(bytes(parts[0]))
+            base, trained = vector_in(parts[-1]), vector_in(body[0])
+            layers = trained_statistics(preprocessing, base, trained, reply.batchnorm_progress)
             self.findings += averaging_warnings(layers)
         return reply, body
 

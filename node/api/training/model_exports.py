@@ -56,28 +56,69 @@ def export_state_dict(session: Session, path: Path, out: Path, data: Path | None
     """Export the tensors. Returns False, and writes nothing, if a training script needs data to build its model."""
     # Imported lazily: the daemon and other calls must not load torch.
     from node.learning.backends import export_model
-    from node.learning.export.state_dict import to_torch_format
-    from node.learning.export.totals import export_totals
     from node.learning.worker import one_shot
 
     content, family = _read_for_export(path, out)
+    local = local_tensors(path, content, session.say)
     if family.runs_program:
-        local = local_tensors(path, content, session.say)
         state = one_shot.export_state_dict(local_learner(session.folder), content, local, data)
-        if not state:
-            return False
-        if local == b"" and (excluded := excluded_tensors(content)):
-            session.say(
-                f"the export lacks {', '.join(excluded[:3])}{' and more' if excluded[3:] else ''}: excluded layers "
-                "exist only at a member that trained them for this model. Load it with strict=False"
-            )
     else:
         state = export_model(Feature.STATE_DICT, content)
+    if not state:
+        return False
+    _write_state(session, path, content, local, state, out)
+    return True
+
+
+def require_export_options(out: Path, *, trained_only: bool, peft: bool) -> None:
+    """Raise `InvalidArgument` unless `out` suits the options."""
+    if peft and trained_only:
+        raise InvalidArgument("--peft already exports only the adapter; leave out --trained-only")
+    if peft and (out.is_file() or out.suffix.lower() in _FORMATS):
+        raise InvalidArgument(f"--peft writes a folder, but {out} is the name of a file")
+    if trained_only and export_format(out) is not Feature.STATE_DICT:
+        raise InvalidArgument(f"--trained-only needs a .pt, .pth or .safetensors file, got {out}")
+
+
+def export_trained(session: Session, path: Path, out: Path) -> None:
+    """Export only the trained tensors, without running the job's program."""
+    # Imported lazily: the daemon and other calls must not load torch.
+    from node.learning.export.trained import trained_state
+
+    content, _ = _read_for_export(path, out)
+    local = local_tensors(path, content, session.say)
+    _write_state(session, path, content, local, trained_state(content, local), out)
+
+
+def export_peft(session: Session, path: Path, out: Path) -> None:
+    """Write a folder for `PeftModel.from_pretrained`, without running the job's program."""
+    # Imported lazily: the daemon and other calls must not load torch.
+    from node.learning.export.totals import export_totals
+    from node.learning.export.trained import peft_files
+    from node.learning.script.peft_adapter import WEIGHTS_FILE
+
+    content = read_model_file(path)
+    files = peft_files(content, local_tensors(path, content, session.say), session.say)
+    out.mkdir(exist_ok=True)
+    for name, file in files.items():
+        _write(out / name, file)
+    for line in export_totals(content, out / WEIGHTS_FILE):
+        session.say(line)
+
+
+def _write_state(session: Session, path: Path, content: Buffer, local: bytes | None, state: bytes, out: Path) -> None:
+    from node.learning.export.state_dict import to_torch_format
+    from node.learning.export.totals import export_totals
+
+    if local == b"" and (excluded := excluded_tensors(content)):
+        session.say(
+            f"the export lacks {', '.join(excluded[:3])}{' and more' if excluded[3:] else ''}: excluded layers "
+            "exist only at a member that trained them for this model. Load it with strict=False"
+        )
     _write(out, state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
     for line in export_totals(content, out):
         session.say(line)
     _say_history(session, path)
-    return True
 
 
 def _read_for_export(path: Path, out: Path) -> tuple[Buffer, Family]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import NoReturn
 
 from node.api.errors import InvalidArgument
 from node.api.shapes import Job
@@ -13,6 +14,7 @@ from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.base.sandbox.output import printable
 from node.learning.script.layout import Layout
+from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, family_of_model, open_model
 from node.learning.worker.local_state import local_beside, missed_rounds
@@ -35,6 +37,21 @@ def require_training(job: Job) -> Job:
     if "evaluation" in job:
         raise InvalidArgument(f"job {job['id'][:16]} is an evaluation; name the job that trained the model")
     return job
+
+
+def reject_missing_model(details: Job, model: str) -> NoReturn:
+    """Raise `InvalidArgument` that says why the job has no model of this name."""
+    job, _, round_ = model.partition("/")
+    family, state = JobSpec.from_json(details["recipe"]).family, details["state"]
+    if state == "done" and round_:
+        family.require(Feature.ROUND_MODELS, InvalidArgument, advice=f"use {job} instead of {model}")
+    if not family.supports(Feature.ROUND_MODELS):
+        raise InvalidArgument(
+            f"job {job} has no model: {family.name} have one only when their job is done, and its state is {state}"
+        )
+    raise InvalidArgument(
+        Message.of("there is no model {model}; to list them: {lepton model list} {job}", model=model, job=job)
+    )
 
 
 def copy_model(path: Path, out: Path) -> None:

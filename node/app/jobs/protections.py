@@ -21,10 +21,12 @@ from node.app.text.disclosures import (
     TREES_UNMASKED,
 )
 from node.base.ml.accounting import DEFAULT_DELTA, epsilon_of
+from node.base.sandbox.output import printable
 from node.edge.rpc import shapes
 from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import limits_of
 from node.learning.spec.privacy import counted_noun
+from node.learning.spec.shared_tables import SHARED_TABLES, TABLES_SETTING, listed_tables
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import JobView
 
@@ -34,6 +36,7 @@ TOPICS: Final = {
     "privacy": "Differential privacy",
     "reproducible": "Reproducible training",
     "learned": "What others learn",
+    "tables": "Embedding tables",
     "sums": "Sums",
     "groups": "Small groups",
     "dropouts": "Dropouts",
@@ -158,6 +161,8 @@ def describe(job: shapes.Job) -> list[Protection]:
     if spec.is_reproducible and spec.claims_program and not job["privacy"]:
         lines.append(Protection("reproducible", (REPRODUCIBLE,)))
     lines.append(_learned(job, spec))
+    if (tables := _shared_tables(spec)) and not job["privacy"]:
+        lines.append(Protection("tables", (SHARED_TABLES,), {"tables": listed_tables(tables)}))
     if spec.sums:
         lines.append(_sums(job, spec))
     if job["state"] == "proposed" and job["start_with"] is not None:
@@ -251,6 +256,12 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
     if spec.claims_program or spec.claims_start:
         sentences.append(STARTING_MODEL)
     return Protection("privacy", tuple(sentences), values)
+
+
+def _shared_tables(spec: JobSpec) -> list[str]:
+    """Those that the draft has named. A member's own run of the script warns of any others."""
+    names = spec.program.config.get(TABLES_SETTING) if spec.program and spec.family.is_resident else None
+    return [printable(str(name)) for name in names] if isinstance(names, tuple) else []
 
 
 def _sums(job: shapes.Job, spec: JobSpec) -> Protection:

@@ -238,13 +238,22 @@ def export(
             help="A sample data file, from which the input shape is inferred. For programs that define `load_data`.",
         ),
     ] = None,
+    trained_only: Annotated[
+        bool,
+        typer.Option("--trained-only", help="Leave frozen layers out of the state dict. Load it with strict=False."),
+    ] = False,
+    peft: Annotated[
+        bool,
+        typer.Option("--peft", help="Write a script's adapter to the folder --out, for PeftModel.from_pretrained."),
+    ] = False,
 ) -> None:
-    """Export a model to ONNX with its preprocessing, as a PyTorch state dict, or as an XGBoost model.
+    """Export a model to ONNX with its preprocessing, as a PyTorch state dict or PEFT adapter, or for XGBoost.
 
     A .json file holds a tree model for XGBoost and SHAP. `lepton model features` converts raw rows to its input.
 
     A .pt, .pth or .safetensors file holds the complete state dict, which the program's model accepts in
-    `load_state_dict`. It includes frozen layers, but not the preprocessing of a table's columns.
+    `load_state_dict`. It includes frozen layers, but not the preprocessing of a table's columns. With --trained-only
+    or --peft, the export neither runs the job's code nor reads its base model.
 
     The ONNX model has one input per column, of shape (rows, 1). Numbers are doubles, categories are strings, and
     booleans are the doubles 1 and 0. A missing value is NaN or an empty string.
@@ -257,8 +266,15 @@ def export(
     Example: lepton model export --model model.safetensors --out model.onnx
 
     Example: lepton model export 3f9a --out model.pt
+
+    Example: lepton model export 3f9a --peft --out adapter
     """
-    call_member(context.obj, lambda member: member.models.export(model_source(model, version), out, data=data))
+    call_member(
+        context.obj,
+        lambda member: member.models.export(
+            model_source(model, version), out, data=data, trained_only=trained_only, peft=peft
+        ),
+    )
     console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)
     if out.suffix.lower() == XGBOOST_SUFFIX:
         source = version or f"--model {shlex.quote(str(model))}"

@@ -1,17 +1,21 @@
 """The dry run of a network, and the warnings about a program's predictions."""
 
+import math
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from functools import partial
-from typing import Any, Final
+from pathlib import Path
+from typing import Any, Final, cast
 
 import numpy as np
 
+from node.base.buffers.disk_copy import DiskCopy
 from node.base.messages import Message
 from node.base.ml.normalization import BUFFER_SUFFIX
 from node.base.ml.ports import LearnerError
 from node.base.ml.precision import TensorPrecision, precision_notes, precision_report, range_warnings
+from node.base.ml.vectors import Vector, vector_in
 from node.learning.backends.interface import DryRun, LocalJob
 from node.learning.backends.scaling import local_scaling
 from node.learning.data.additions import max_growth
@@ -38,6 +42,7 @@ from node.learning.training.private_gradients import FailedRows
 from node.learning.training.validation import evaluate_network
 from node.ledger.contracts.training.leaves import LEAF_VALUES
 
+_BLOCK_VALUES: Final = 1 << 18
 _ZEROS_MIN: Final = 4
 """A large random tensor has one or two by chance."""
 _SUSPECT_ROWS_MIN: Final = 10
@@ -49,7 +54,7 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
     """See `Backend.dry_run`."""
     recipe, rounds, ((train_rows, _),) = job.recipe, job.rounds, job.splits
     scaling = local_scaling(recipe, [train_rows], is_protected=True)
-    preprocessing, initial = prepare_from(recipe, scaling, job.start)
+    preprocessing, initial = _initial_model(job, scaling)
     preprocessing = with_private_rate(preprocessing, [published_rows])
     features, labels, weights = training_data(preprocessing, train_rows)
     document = write_preprocessing(preprocessing)
@@ -59,32 +64,41 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
     # A job evaluates the base model before each round, which can change a program's state.
     if evaluates := isinstance(recipe.model, Program) and bool(recipe.held_out):
         evaluate_network(preprocessing, initial, test)
+    base = _before_training(initial)
     parameters, norm, round_s, started_s = initial, 0.0, 0.0, time.monotonic()
     private_rounds: list[RoundReport] = []
     failures: list[FailedRows] = []
     train = partial(train_rounds, preprocessing, initial, features, labels, rounds, persons=person_indices(train_rows))
     progress: list[list[float]] = []
     statistics: list[TrainedStatistics] = []
+    changed: set[str] = set()
     trained_rounds = train(weights, on_private_round=private_rounds.append, on_batchnorm_progress=progress.append)
     for number, trained in enumerate(trained_rounds, 1):
         failures = [report.failed for report in private_rounds if report.failed is not None]
         if failures and failures[-1].count == failures[-1].rows:
             raise LearnerError(str(failures[-1]))
-        base, new = np.frombuffer(parameters, "<f4"), np.frombuffer(trained, "<f4")
+        # The reports count the sizes of the changes, so either model can be the one that is read in blocks.
+        new = np.frombuffer(trained, "<f4")
         if max_update is not None:
-            reports += precision_report(base, new, sizes, max_update, pooled_layers(document), fine_spans(document))
+            reports += precision_report(new, base, sizes, max_update, pooled_layers(document), fine_spans(document))
         elif number == 1:
             # Later ranges depend on the other members' updates.
             limit = 2.0 ** first_exponent(recipe, job.exponent)
-            first = precision_report(base, new, sizes, limit, pooled_layers(document))
+            first = precision_report(new, base, sizes, limit, pooled_layers(document))
             notes += range_warnings(first, limit, is_first_round=True)
         if recipe.family.is_resident and progress and number in (1, rounds):
-            statistics += trained_statistics(preprocessing, parameters, trained, progress[-1])
-        norm, parameters = max(norm, float(np.linalg.norm(new - base))), trained
+            statistics += trained_statistics(preprocessing, base, new, progress[-1])
+        squares = _squared_changes(preprocessing, base, new)
+        changed |= {name for name, square in squares.items() if square}
+        norm = max(norm, math.sqrt(sum(squares.values())))
+        parameters = trained
         round_s += (time.monotonic() - started_s) / rounds
         if evaluates and number < rounds:
             evaluate_network(preprocessing, parameters, test)
         job.progress(number)
+        if number < rounds:
+            del base
+            base = _before_training(trained)
         started_s = time.monotonic()
     worst = {report.name: report for report in sorted(reports, key=_severity)}
     precision = tuple(worst.values())
@@ -112,13 +126,41 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
         precision=precision,
         values_per_participant=max_growth(recipe),
         statistics=tuple(statistics),
-        with_zeros=_tensors_with_zeros(preprocessing, initial, parameters),
+        with_zeros=_tensors_with_zeros(preprocessing, changed, parameters),
     )
 
 
-def _tensors_with_zeros(preprocessing: Preprocessing, initial: bytes, trained: bytes) -> tuple[str, ...]:
+def _initial_model(job: LocalJob, scaling: Scaling) -> tuple[Preprocessing, bytes]:
+    """A start file in a `bytearray` has been given up. It loses its header, and is then trained in place."""
+    if not isinstance(start := cast("object", job.start), bytearray):
+        return prepare_from(job.recipe, scaling, job.start)
+    preprocessing = prepare_from(job.recipe, scaling, memoryview(start), None)[0]
+    del start[: len(start) - 4 * preprocessing.length]
+    return preprocessing, job.start
+
+
+def _before_training(parameters: bytes) -> Vector:
+    """The values as they are now, even if training overwrites them."""
+    if isinstance(cast("object", parameters), bytearray):
+        return vector_in(DiskCopy(parameters, Path.cwd()))
+    return np.frombuffer(parameters, "<f4")
+
+
+def _squared_changes(preprocessing: Preprocessing, base: Vector, new: Vector) -> dict[str, float]:
+    """The squared L2 norm of each tensor's update."""
+    squares = {}
+    stop = 0
+    for tensor in preprocessing.layout:
+        starts = range(stop, stop + tensor.length, _BLOCK_VALUES)
+        stop += tensor.length
+        blocks = [slice(start, min(start + _BLOCK_VALUES, stop)) for start in starts]
+        squares[tensor.name] = sum(float(np.square(new[at] - base[at], dtype=np.float64).sum()) for at in blocks)
+    return squares
+
+
+def _tensors_with_zeros(preprocessing: Preprocessing, changed: Container[str], trained: bytes) -> tuple[str, ...]:
     """The weight matrices that training has changed, but has left with exact zeros."""
-    before, after = np.frombuffer(initial, "<f4"), np.frombuffer(trained, "<f4")
+    after = np.frombuffer(trained, "<f4")
     names = []
     stop = 0
     for tensor in preprocessing.layout:
@@ -127,7 +169,7 @@ def _tensors_with_zeros(preprocessing: Preprocessing, initial: bytes, trained: b
         if len(tensor.shape) < 2 or tensor.length < LEAF_VALUES or tensor.name.endswith(BUFFER_SUFFIX):
             continue
         zeros = tensor.length - np.count_nonzero(after[at])
-        if zeros >= _ZEROS_MIN and not np.array_equal(before[at], after[at]):
+        if zeros >= _ZEROS_MIN and tensor.name in changed:
             names.append(tensor.name)
     return tuple(names)
 

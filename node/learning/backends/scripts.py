@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 import numpy as np
 
@@ -26,6 +26,7 @@ from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.privacy import GRADIENTS_CLIPPED_CODE
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.spec.sums import Values
 from node.learning.training.model import load
 
@@ -72,7 +73,12 @@ class ScriptBackend(NetworkBackend):
         self, recipe_json: bytes, source: Source, read: Callable[[], Rows | StreamedRows], *, finds_codes: bool
     ) -> Summary:
         summary, body = super().summarize(recipe_json, source, read, finds_codes=finds_codes)
-        return {**summary, "notes": [*summary["notes"], *site.sums.notes]}, body
+        return {**summary, "notes": [*summary["notes"], *site.sums.notes, *site.notes]}, body
+
+    def with_start(self, recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSION) -> tuple[Recipe, bytes]:
+        recipe, start = super().with_start(recipe, version)
+        # A dry run then trains in this memory. A private one needs the initial model twice.
+        return recipe, start if recipe.privacy is not None or not start else cast("bytes", bytearray(start))
 
     def dry_run(self, job: LocalJob, test: Rows, max_update: float | None, published_rows: int) -> DryRun:
         run = super().dry_run(job, test, max_update, published_rows)

@@ -6,12 +6,11 @@ import torch
 
 from node.base.buffers.views import Buffer
 from node.base.ml.ports import LearnerError
-from node.base.sandbox.framing import BODY_BYTES_MAX
 from node.learning.program.loader import wrap_program_errors
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.training.model import load
-from node.learning.training.state_file import decode_state, encode_state
+from node.learning.training.state_file import decode_state, encode_state, require_exportable
 
 
 def write_state_dict(file: Buffer) -> bytes:
@@ -23,14 +22,7 @@ def write_state_dict(file: Buffer) -> bytes:
     network = load(read_preprocessing(preprocessing_json), parameters)
     with wrap_program_errors("state_dict"):
         state = network.state_dict()
-    size = sum(value.nbytes for value in state.values() if getattr(value, "layout", None) == torch.strided)
-    size_max = BODY_BYTES_MAX + len(file)
-    if size > size_max - BODY_BYTES_MAX // 100:
-        raise LearnerError(
-            f"The state dict has {size >> 20} MiB with the frozen tensors; at most {size_max >> 20} MiB can be "
-            "exported. The model file holds the trained parameters under their own names: pass it to "
-            "safetensors.torch.load_file, and then to load_state_dict with strict=False."
-        )
+    require_exportable(state, len(file))
     return encode_state(state)
 
 

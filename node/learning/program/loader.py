@@ -192,15 +192,20 @@ def is_frozen(layer: nn.Module) -> bool:
 
 def load_tensors(module: nn.Module, tensors: Mapping[str, torch.Tensor]) -> None:
     """Load tensors into the module. This is the inverse of `shared_tensors`."""
-    parameters, buffers = dict(module.named_parameters()), dict(module.named_buffers(remove_duplicate=False))
+    own = dict(module.named_parameters()) | dict(module.named_buffers(remove_duplicate=False))
     with torch.no_grad():
-        for name, value in tensors.items():
-            if name.endswith(VARIANCE_SUFFIX):
-                buffers[name.removesuffix(VARIANCE_SUFFIX)].copy_((value * STATISTICS_SCALE).exp())
-            elif name.endswith(BUFFER_SUFFIX):
-                buffers[name.removesuffix(BUFFER_SUFFIX)].copy_(value * STATISTICS_SCALE)
-            else:
-                parameters[name].copy_(value)
+        for stored in tensors.items():
+            name, value = decode_tensor(*stored)
+            own[name].copy_(value)
+
+
+def decode_tensor(name: str, value: torch.Tensor) -> tuple[str, torch.Tensor]:
+    """The module's own name and values for one of the `shared_tensors`."""
+    if name.endswith(VARIANCE_SUFFIX):
+        return name.removesuffix(VARIANCE_SUFFIX), (value * STATISTICS_SCALE).exp()
+    if name.endswith(BUFFER_SUFFIX):
+        return name.removesuffix(BUFFER_SUFFIX), value * STATISTICS_SCALE
+    return name, value
 
 
 def bytes_of(value: torch.Tensor) -> memoryview:

@@ -18,7 +18,9 @@ The script is the main module of a child process of the job's worker, inside the
 | `private_jobs` | worker | gives a private script its terms |
 | `validator` | script | calls the script's `evaluate` |
 | `batchnorm` | script | measures how far a round moves the running statistics |
-| `optimizer_check` | script | tests that a loaded model survives the optimizer's steps |
+| `returns` | script | notices when training discards the global model |
+| `table_rows` | script | measures which rows of a table this member changes |
+| `peft_adapter` | script | describes a PEFT adapter, for its export |
 | `score_check`, `unsaved` | worker, script | tests that a new process repeats the score, and names what it lacks |
 | `strays` | script | finds trained parameters outside the model |
 """

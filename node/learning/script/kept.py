@@ -75,8 +75,9 @@ class KeptState:
             return b""
         buffer = io.BytesIO()
         states = [one.state_dict() for one in self._objects]
+        shapes = {index: _shapes(one) for index, one in enumerate(self._objects)}
         try:
-            torch.save({"rounds": rounds, "types": self._types(), "states": states}, buffer)
+            torch.save({"rounds": rounds, "types": self._types(), "states": states, "shapes": shapes}, buffer)
         except Exception as error:
             # An object's own code can raise anything.
             raise ScriptError(f"Cannot save the state of what `keep` lists: {error}") from error
@@ -98,7 +99,7 @@ class KeptState:
         # An earlier job's schedule has another length, and has ended.
         is_continuation = saved["rounds"] != rounds
         has_schedule = any(map(_is_scheduler, self._objects))
-        for one, state in zip(self._objects, saved["states"], strict=True):
+        for index, (one, state) in enumerate(zip(self._objects, saved["states"], strict=True)):
             if is_continuation and _is_scheduler(one):
                 continue
             groups = one.param_groups if isinstance(one, torch.optim.Optimizer) else []
@@ -106,6 +107,8 @@ class KeptState:
             is_rescheduled = is_continuation if has_schedule else any("initial_lr" in group for group in groups)
             rates = [group.get("lr") for group in groups]
             one.load_state_dict(state)
+            if groups and is_continuation:
+                _forget_reshaped(one, saved.get("shapes", {}).get(index))
             if groups and is_rescheduled:
                 for group, rate in zip(one.param_groups, rates, strict=True):
                     group["lr"] = rate
@@ -123,6 +126,22 @@ class KeptState:
 
     def _types(self) -> list[str]:
         return [type(one).__name__ for one in self._objects]
+
+
+def _shapes(one: object) -> list[torch.Size]:
+    """Those of an optimizer's parameters."""
+    groups = one.param_groups if isinstance(one, torch.optim.Optimizer) else []
+    return [value.shape for group in groups for value in group["params"]]
+
+
+def _forget_reshaped(optimizer: torch.optim.Optimizer, saved_shapes: list[torch.Size] | None) -> None:
+    """Drop the state of the parameters that start afresh. Release 0.7.0 saved no shapes."""
+    parameters = [value for group in optimizer.param_groups for value in group["params"]]
+    for index, value in enumerate(parameters):
+        state = [part for part in optimizer.state.get(value, {}).values() if isinstance(part, torch.Tensor)]
+        shapes = [part.shape for part in state if part.dim()] if saved_shapes is None else [saved_shapes[index]]
+        if shapes and value.shape not in shapes:
+            optimizer.state.pop(value, None)
 
 
 def _own_devices() -> str | dict[str, str]:

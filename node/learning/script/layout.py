@@ -18,6 +18,8 @@ VERSION_SETTING: Final = "script_version"
 """The key in a job's `config` for the rules that its draft follows. Without it, the job is from version 1."""
 VERSION: Final = 2
 """From version 2, it is an error to train parameters outside the model. Before, it is a warning."""
+METRICS_SETTING: Final = "script_metrics"
+"""The key in a job's `config` for the names of the metrics that `evaluate` returned in the draft."""
 WORKING_FILES_SETTING: Final = "working_files"
 """The key in a job's `config` for those of the script's own files that also appear in its working directory."""
 
@@ -87,8 +89,9 @@ class Layout:
             here, there = (shapes.get(names[0], "absent, frozen or excluded") for shapes in (own, expected))
             raise ScriptError(
                 f"The script's model differs from the drafted one: `{names[0]}` is {here} here, but {there} in the "
-                "job. If its size depends on the data, fix the size in the script, or keep the layer at each member "
-                "with `exclude`. Then draft the job again."
+                "job. If its rows are this member's own, such as its customers, keep the layer at each member with "
+                "`exclude`. Fix its size in the script only if all members share the rows, as with a vocabulary. Then "
+                "draft the job again."
             )
         if self.frozen != drafted.frozen:
             raise ScriptError(

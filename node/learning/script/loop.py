@@ -124,6 +124,7 @@ def rounds(
         "has_process_group": has_process_group(),
         "removes_data_parallel": is_unwrapped,
         "is_private": private is not None,
+        "tables": tensors.tables(),
     }
     if is_evaluation():
         facts["untrained"] = untrained_modules(model, evaluate, strays.declared, kept.modules)

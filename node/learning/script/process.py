@@ -40,6 +40,8 @@ class Introduction:
     has_process_group: bool = False
     is_private: bool = False
     removes_data_parallel: bool = False
+    tables: Sequence[str] = ()
+    """The names of the embedding tables that are averaged."""
     untrained: Sequence[str] = ()
     """In an evaluation, the modules that `evaluate` uses, but that the model file lacks."""
 

@@ -3,15 +3,14 @@
 import os
 import tempfile
 from collections.abc import Mapping
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
 import safetensors.torch
 import torch
 
-from node.base.buffers.views import Gathered
 from node.base.messages import Message
 from node.learning.adapter.results import with_loss
 from node.learning.adapter.stand_in import StandIn
@@ -33,15 +32,16 @@ from node.learning.script.layout import (
     uncompiled,
 )
 from node.learning.script.private_jobs import require_same_privacy, round_terms
-from node.learning.script.process import ScriptProcess, link_files, metrics_in
+from node.learning.script.process import Introduction, ScriptProcess, link_files, metrics_in
 from node.learning.script.ranks import NoProcessGroup, ScriptRanks
-from node.learning.script.score_check import Scored, score_warnings
-from node.learning.script.shards import split_state
+from node.learning.script.score_check import Scored, failure_warning, score_warnings
+from node.learning.script.shards import parameter_of, rows_of, split_state
 from node.learning.script.site_sums import SiteSums
 from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
+from node.learning.spec.shared_tables import TABLES_SETTING, shared_tables_warning
 from node.learning.spec.site_arguments import with_choices
-from node.learning.spec.variables import EVALUATION_VARIABLE, SITE_ARGUMENTS_VARIABLE, WORKERS_VARIABLE
+from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE, SITE_ARGUMENTS_VARIABLE, WORKERS_VARIABLE
 from node.learning.training.scores import NoScores, Score
 from node.learning.training.tensor_views import gather_tensors, view_tensors
 
@@ -86,8 +86,10 @@ class Site:
     process: ScriptProcess | ScriptRanks | None = field(default=None, repr=False)
     is_restored: bool = False
     """Whether the running script has had its chance to get `kept`."""
-    state: bytes | Gathered = b""
-    """The averaged tensors that the script last received or returned, as a view of the stand-in model."""
+    state: Mapping[str, torch.Tensor] = field(default_factory=dict, repr=False)
+    """The averaged tensors that the script last received or returned, as views of the stand-in model's."""
+    notes: tuple[str, ...] = ()
+    """For the approval, on the model with which the script last reached its loop."""
     sums: SiteSums = field(default_factory=SiteSums)
 
 
@@ -148,6 +150,7 @@ class ScriptProgram:
         site.end_with = facts.end_with
         site.keeps_modules = facts.keeps_modules
         site.untrained = tuple(facts.untrained)
+        site.notes = (*_unannounced_tables(facts, config), *self._reshaped_notes())
         site.sums.check_buffers(self._process(), self._layout, config)
         site.sums.check_parameters(self._process())
         # Without a count, the script still evaluates, but one example is too few to publish a metric.
@@ -155,15 +158,16 @@ class ScriptProgram:
 
     def train(self, model: StandIn, batches: Any, config: Config) -> float | None:
         """Run one iteration of the script's loop."""
+        # Only a dry run has no model's round.
+        is_trial = site.model_round is None
         request = {
             "do": "train",
             "round": config["round"],
             "model_round": site.model_round,
-            "first_round": site.first_round,
-            "is_alone": os.environ.get(PARTITION_VARIABLE, "0/1") == "0/1",
+            "is_alone": _is_alone(),
             "allows_strays": VERSION_SETTING not in config,
-            # Only a dry run has no model's round.
-            "private": round_terms(config, is_trial=site.model_round is None),
+            "is_trial": is_trial,
+            "private": round_terms(config, is_trial=is_trial),
         }
         if config["round"] > 1 and self._layout.excluded and not site.local:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
@@ -174,27 +178,25 @@ class ScriptProgram:
             site.warnings += (site.sums.parameter_warning,)
             print(f"lepton: round {config['round']}: {site.sums.parameter_warning}")
         own = model.state_dict()
-        has_changed = self._take(state, own)
+        pending = set(own)
+        has_changed = False
+        for name, value in view_tensors(state).items():
+            has_changed |= _take(value, own[name]) and name in self._layout.parameters
+            pending.discard(name)
         for index in range(reply.get("shards", 0)):
             assert site.process is not None, "it has just replied"
             _, (shard,) = site.process.call({"do": "get-shard", "index": index})
-            has_changed |= self._take(shard, own)
-        if own:
-            raise ScriptError(f"The script did not return {format_names(list(own))}. Draft the job again.")
+            for piece, value in view_tensors(shard).items():
+                has_changed |= _take(value, rows_of(piece, own))
+                pending.discard(parameter_of(piece))
+        if pending:
+            raise ScriptError(f"The script did not return {format_names(sorted(pending))}. Draft the job again.")
         if not has_changed:
             site.warnings += (UNCHANGED,)
             print(f"lepton: round {config['round']}: {UNCHANGED}")
         model.batchnorm_progress = reply["batchnorm_progress"]
         loss: float | None = reply["loss"]
         return loss
-
-    def _take(self, trained: bytes, own: dict[str, torch.Tensor]) -> bool:
-        """Copy tensors into the stand-in's, and remove those from `own`. Returns whether a parameter has changed."""
-        has_changed = False
-        for name, value in view_tensors(trained).items():
-            has_changed |= name in self._layout.parameters and not torch.equal(own[name], value)
-            own.pop(name).copy_(value)
-        return has_changed
 
     def check_private(self) -> None:
         """Have a private script check its model, loss and optimizer on some examples."""
@@ -216,19 +218,31 @@ class ScriptProgram:
         site.process.wait()
 
     def finish_and_check(self, model: StandIn | None, metric: str | None) -> list[str]:
-        """Like `finish`. Then warn unless a new process repeats the score. Two at once might not fit in memory."""
+        """Like `finish`. Then test the script in a new process. Two at once might not fit in memory."""
         trained = Scored.of(*self._call({"do": "finish", "describes_state": True}, model))
         assert site.process is not None, "it has just replied"
         site.process.wait()
+        # With several members, their updates have already shown whether the script keeps the global model.
+        probes = _is_alone() and not site.is_private and int(os.environ.get(ROUNDS_VARIABLE, "1")) > 1
+        if not trained.metrics and not probes:
+            return []
         assert site.launch is not None, "the script has run"
         script, arguments, data, environment = site.launch
         local = safetensors.torch.load(site.local) if site.local else {}
         # The excluded layers are stored and exported with the model.
         excluded = safetensors.torch.save({name: local[name] for name in self._layout.excluded if name in local})
-        with tempfile.TemporaryDirectory(prefix=".check-", dir=Path.cwd(), ignore_cleanup_errors=True) as folder:
-            quiet = {**environment, **site.sums.write_quiet_plan(Path(folder), site.links), "PYTHONBREAKPOINT": "0"}
-            launch = (script, arguments, data, quiet)
-            return score_warnings(trained, metric, partial(_start, launch), [bytes(site.state), excluded])
+        request = {"do": "evaluate", "secret_seeds": True, "describes_state": True}
+        with ExitStack() as stack:
+            temporary = tempfile.TemporaryDirectory(prefix=".check-", dir=Path.cwd(), ignore_cleanup_errors=True)
+            folder = Path(stack.enter_context(temporary))
+            quiet = {**environment, **site.sums.write_quiet_plan(folder, site.links), "PYTHONBREAKPOINT": "0"}
+            try:
+                process = _start((script, arguments, data, quiet))
+                stack.callback(process.stop)
+                warnings = score_warnings(trained, metric, lambda: Scored.of(*self._send(process, request, excluded)))
+            except ScriptError as error:
+                return [failure_warning(error)]
+            return [*warnings, *_probe(process)] if probes else warnings
 
     def state_dict(self, model: StandIn) -> bytes | None:
         """Return the script's state dict as safetensors. None if only the running script knows all of it."""
@@ -280,21 +294,65 @@ class ScriptProgram:
                 raise
         return site.process
 
+    def _reshaped_notes(self) -> list[str]:
+        if not site.local or site.first_round == 1:
+            return []
+        reply, _ = self._process().call({"do": "reshaped"}, [site.local])
+        if not reply["names"]:
+            return []
+        template = "{tensors} will start afresh at this member, because its shape differs from that in the earlier job"
+        note = Message.note("excluded-start-afresh", template, tensors=format_names(reply["names"]))
+        print(f"lepton: {note}")
+        return [note]
+
     def _call(self, request: Config, model: StandIn | None) -> tuple[dict[str, Any], list[bytes]]:
         if model is not None:
-            site.state = gather_tensors(model.state_dict())
-        request = {**request, "secret_seeds": is_seeded_secretly(), "is_private": site.is_private}
+            site.state = model.state_dict()
+        facts = {"secret_seeds": is_seeded_secretly(), "is_private": site.is_private, "first_round": site.first_round}
         process = self._process()
         if site.kept and not site.is_restored:
             process.call({"do": "restore", "first_round": site.first_round}, [site.kept])
         site.is_restored = True
+        return self._send(process, {**request, **facts}, site.local)
+
+    def _send(
+        self, process: ScriptProcess | ScriptRanks, request: Config, local: bytes
+    ) -> tuple[dict[str, Any], list[bytes]]:
+        """Send a request with the current state."""
         # The private loop and `undo_quantization` compare the model with its whole base.
-        if model is None or site.is_private or request.get("is_alone"):
-            return process.call(request, [site.state, site.local])
-        shards, rest = split_state(model.state_dict(), self._layout)
+        if site.is_private or (request.get("is_alone") and not request["is_trial"]) or not site.state:
+            return process.call(request, [gather_tensors(site.state), local])
+        shards, rest = split_state(site.state, self._layout)
         for shard in shards:
             process.call({"do": "put-shard"}, [gather_tensors(shard)])
-        return process.call(request, [gather_tensors(rest), site.local])
+        return process.call(request, [gather_tensors(rest), local])
+
+
+def _is_alone() -> bool:
+    return os.environ.get(PARTITION_VARIABLE, "0/1") == "0/1"
+
+
+def _take(trained: torch.Tensor, own: torch.Tensor) -> bool:
+    """Copy values into the stand-in's tensor. Returns whether they differ."""
+    has_changed = not torch.equal(own, trained)
+    own.copy_(trained)
+    return has_changed
+
+
+def _unannounced_tables(facts: Introduction, config: Config) -> list[str]:
+    """The review has shown only the tables that the proposer has named."""
+    announced = config.get(TABLES_SETTING)
+    names = [name for name in facts.tables if not isinstance(announced, tuple) or name not in announced]
+    return [shared_tables_warning(names)] if names and not facts.is_private else []
+
+
+def _probe(process: ScriptProcess | ScriptRanks) -> list[str]:
+    print("lepton: training two more rounds in a new process, to test that the script keeps the global model")
+    # The shifted model can make the script fail for reasons that no job would meet.
+    with suppress(ScriptError):
+        warnings: list[str] = process.call({"do": "probe"})[0]["warnings"]
+        return warnings
+    return []
 
 
 def _choose_ranks(config: Config) -> None:

@@ -3,7 +3,6 @@
 import json
 import math
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -11,9 +10,7 @@ from node.base.messages import Message
 from node.base.ml.selection import LOSS
 from node.learning.adapter.results import with_loss
 from node.learning.program.loader import format_names
-from node.learning.script.environment import ScriptError
-from node.learning.script.process import ScriptProcess, metrics_in
-from node.learning.script.ranks import ScriptRanks
+from node.learning.script.process import metrics_in
 
 REPETITIONS: Final = 4
 """How often a score that differs is computed, to see whether `evaluate` is random."""
@@ -36,31 +33,28 @@ class Scored:
         return Scored(with_loss(metrics_in(reply)), json.loads(parts[0]))
 
 
-def score_warnings(
-    trained: Scored, metric: str | None, start: Callable[[], ScriptProcess | ScriptRanks], state: Sequence[bytes]
-) -> list[str]:
-    """Start the script again, and have it evaluate `state`. `metric` is the one that selects the job's model."""
+def score_warnings(trained: Scored, metric: str | None, evaluate: Callable[[], Scored]) -> list[str]:
+    """`evaluate` has a new process score the model. `metric` is the one that selects the job's model.
+
+    Raises `ScriptError`.
+    """
     names = [name for name in (metric, LOSS) if name in trained.metrics] or list(trained.metrics)
-    if not names:
+    runs = [evaluate()]
+    if all(_is_same(trained.metrics[name], runs[0].metrics.get(name, math.nan)) for name in names):
         return []
-    request = {"do": "evaluate", "secret_seeds": True, "describes_state": True}
-    try:
-        with ExitStack() as stack:
-            process = start()
-            stack.callback(process.stop)
-            runs = [Scored.of(*process.call(request, state))]
-            if all(_is_same(trained.metrics[name], runs[0].metrics.get(name, math.nan)) for name in names):
-                return []
-            runs += [Scored.of(*process.call(request, state)) for _ in range(REPETITIONS - 1)]
-    except ScriptError as error:
-        template = "a new process cannot score the model, as it must after a restart or in an evaluation. {error}"
-        return [Message.warning("new-process-failed", template, error=error)]
+    runs += [evaluate() for _ in range(REPETITIONS - 1)]
     lacking = [name for name, value in trained.unsaved.items() if runs[0].unsaved.get(name) != value]
     for name in names:
         values = [run.metrics.get(name, math.nan) for run in runs]
         if _differs(trained.metrics[name], values, has_cause=bool(lacking)):
             return [_warning(name, trained.metrics[name], values[0], lacking)]
     return []
+
+
+def failure_warning(error: Exception) -> str:
+    """The warning if the new process fails."""
+    template = "a new process cannot score the model, as it must after a restart or in an evaluation. {error}"
+    return Message.warning("new-process-failed", template, error=error)
 
 
 def _is_same(one: float, other: float) -> bool:

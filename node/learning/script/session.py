@@ -5,7 +5,7 @@ import math
 import os
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import nullcontext
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -16,10 +16,12 @@ from node.learning.program.seeding import seed_secretly
 from node.learning.script.batchnorm import measured_progress
 from node.learning.script.environment import ScriptError, total_rounds
 from node.learning.script.kept import MODULES_OF_LAST_ROUND, KeptState
-from node.learning.script.optimizer_check import OptimizerCheck
 from node.learning.script.private_loop import PrivateLoop, never_failing
 from node.learning.script.reseeding import watching_seeds
+from node.learning.script.returns import ReturnWatcher, shift
+from node.learning.script.shards import parameter_of
 from node.learning.script.strays import StrayParameters
+from node.learning.script.table_rows import row_warnings, watching_rows
 from node.learning.script.tensors import ModelTensors
 from node.learning.script.torchrun import is_first_rank
 from node.learning.script.unsaved import unsaved_state
@@ -71,13 +73,14 @@ class Session:
         self._warnings: list[str] = []
         """They hold for the rest of the job."""
         self._has_warned = False
-        self._optimizers = OptimizerCheck(self._warn)
+        self._returns = ReturnWatcher(tensors.parameters, self._warn)
+        self._has_watched_rows = False
         self._loaded: list[bytes] | None = None
         """The digests of the state that the model holds. None after training."""
         self._arrived: dict[bytes, list[str]] = {}
-        """The names in the shards that have arrived for the next request, by each shard's digest."""
+        """The pieces in the shards that have arrived for the next request, by each shard's digest."""
         self._shards: list[list[str]] = []
-        """The names in the shards of the last state. Training returns the same shards."""
+        """The pieces in the shards of the last state. Training returns the same shards."""
         self._measurement: Measurement | None = None
         self._last_round: int | None = None
         self._own_result: bytes | None = None
@@ -104,6 +107,8 @@ class Session:
                     reply({"kind": "done"}, [self._tensors.shard(self._shards[request["index"]])])
                 case "trace":
                     reply({"kind": "done"}, [self._tensors.trace()])
+                case "adapter":
+                    reply({"kind": "done"}, [self._tensors.adapter()])
                 case "buffers":
                     reply({"kind": "done"}, [self._tensors.buffers()])
                 case "read-files":
@@ -118,6 +123,8 @@ class Session:
                     self._private.begin(request["private"], parts[0])
                     yield request["round"], total_rounds(request["round"])
                     reply(*self._private.end())
+                case "reshaped":
+                    reply({"kind": "done", "names": self._tensors.reshaped(parts[0])}, [])
                 case "restore":
                     self._kept.restore(parts[0], (request["first_round"], total_rounds(0)))
                     self._is_restored = True
@@ -134,12 +141,12 @@ class Session:
                     self._begin(request["round"], request["secret_seeds"], request["first_round"], parts[0])
                     # Training needs the memory.
                     parts.clear()
-                    seeds = watching_seeds(self._warn) if request["secret_seeds"] else nullcontext()
-                    optimizers = self._optimizers.watching(self._tensors.parameters())
-                    batch_norms = measured_progress(self._tensors.batch_norms())
-                    with self._strays.watching(), seeds, optimizers, batch_norms as progress:
+                    with self._watching(request) as progress:
                         yield request["round"], total_rounds(request["round"])
                     self._end(request, progress)
+                case "probe":
+                    yield from self._probe()
+                    reply({"kind": "done", "warnings": self._warnings}, [])
                 case "state-dict":
                     self._arrived.clear()
                     self._tensors.load(*parts)
@@ -159,13 +166,38 @@ class Session:
                     return
             parts.clear()
 
+    @contextmanager
+    def _watching(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, float]]:
+        """Measure a round. On exit, the result has the progress of the BatchNorm layers."""
+        masks: dict[str, Any] | None = None
+        with ExitStack() as stack:
+            stack.enter_context(self._strays.watching())
+            if request["secret_seeds"]:
+                stack.enter_context(watching_seeds(self._warn))
+            stack.enter_context(self._returns.watching(is_shifted=not request["is_alone"]))
+            if not self._has_watched_rows:
+                masks = stack.enter_context(watching_rows(self._tensors.model, self._tensors.parameters()))
+            yield stack.enter_context(measured_progress(self._tensors.batch_norms()))
+        if masks is not None:
+            self._has_watched_rows = True
+            for warning in row_warnings(masks, is_alone=request["is_alone"]):
+                self._warn(warning)
+
+    def _probe(self) -> Iterator[tuple[int, int]]:
+        """Train two rounds with a shift between them, which a job with one member lacks. This spoils the model."""
+        with self._returns.watching(is_shifted=False):
+            yield 1, total_rounds(2)
+        shift(self._tensors.parameters())
+        with self._returns.watching(is_shifted=True):
+            yield 2, total_rounds(2)
+
     def _evaluate(self, request: Mapping[str, Any], state: list[bytes], title: str = "") -> Measurement:
         """Load and evaluate a state, unless the model already holds it."""
         digests = [*self._arrived, *(blake3(part).digest() for part in state)]
         self._shards = list(self._arrived.values())
         self._arrived.clear()
         if digests != self._loaded or self._measurement is None:
-            self._tensors.load(*state)
+            self._tensors.load(*state, may_reshape=request.get("first_round", 1) > 1)
             measure = never_failing(self._validator.measure) if request.get("is_private") else self._validator.measure
             self._measurement = measure(request["secret_seeds"], request.get("model_round"), title)
             self._loaded = digests
@@ -200,8 +232,9 @@ class Session:
                 raise ScriptError(problem)
             self._has_warned = True
             _log(f"warning: {problem}")
-        trained = self._tensors.averaged(omitted={name for shard in self._shards for name in shard})
-        self._own_result = bytes(trained) if request["is_alone"] else None
+        trained = self._tensors.averaged(omitted={parameter_of(piece) for shard in self._shards for piece in shard})
+        # A dry run doesn't round the update.
+        self._own_result = bytes(trained) if request["is_alone"] and not request.get("is_trial") else None
         loss = self.loss if self.loss is not None and math.isfinite(self.loss) else None
         kept = self._kept.save((request["first_round"], total_rounds(0)))
         fields: dict[str, Any] = {

@@ -60,7 +60,8 @@ class StrayParameters:
             f"An optimizer trains {format_names(_names(strays))}, which the model given to lepton.rounds does not "
             "contain, so each member would end with its own. To average them, pass one module that has everything, "
             'such as nn.ModuleDict({"model": model, "head": head}); `exclude` then keeps any part of it at the member, '
-            "across restarts. If they are meant to stay outside the job, say so with local=[module_or_tensor, ...]."
+            "across restarts. If they are meant to stay outside the job, say so with local=[module_or_tensor, ...]. "
+            "If they are a copy of the model, such as master weights, also set them from the model in each round."
         )
 
     def _on_step(self, optimizer: torch.optim.Optimizer, *_arguments: Any) -> None:

@@ -2,7 +2,8 @@
 
 import hashlib
 import json
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -19,9 +20,12 @@ from node.learning.program.modes import merged_in_forward
 from node.learning.script.environment import ScriptError
 from node.learning.script.isolation import kept_modes
 from node.learning.script.layout import Layout, uncompiled
+from node.learning.script.peft_adapter import Adapter
 from node.learning.script.plan import Plan, calls
+from node.learning.script.shards import rows_of
+from node.learning.script.table_rows import embedding_tables
 from node.learning.training.master_weights import MasterWeights
-from node.learning.training.state_file import encode_state
+from node.learning.training.state_file import encode_state, require_exportable
 from node.learning.training.tensor_views import gather_tensors, view_tensors
 
 Tensors = Mapping[str, torch.Tensor]
@@ -109,40 +113,71 @@ class ModelTensors:
         tensors = self._named()
         return safetensors.torch.save({name: _dense(tensors[name]).float() for name in self._buffers})
 
-    def load(self, averaged: bytes, local: bytes) -> None:
-        """Copy the global state and this member's own into the model, in place."""
+    def adapter(self) -> bytes:
+        """Return the model's PEFT adapter as JSON, for its draft. Empty if it has none."""
+        adapter = Adapter.of(self.model, self._named())
+        return b"" if adapter is None else adapter.encode().encode()
+
+    def tables(self) -> list[str]:
+        """The names of the embedding tables that are averaged."""
+        return embedding_tables(self.model, self.parameters())
+
+    def reshaped(self, local: bytes) -> list[str]:
+        """The excluded tensors whose shape differs from that in `local`."""
+        return self._reshaped(safetensors.torch.load(local))
+
+    def _reshaped(self, own: Tensors) -> list[str]:
+        tensors = self._named()
+        return [name for name in self._excluded if name in own and own[name].shape != tensors[name].shape]
+
+    def load(self, averaged: bytes, local: bytes, *, may_reshape: bool = False) -> None:
+        """Copy the global state and this member's own into the model, in place.
+
+        With `may_reshape`, an excluded tensor whose shape has changed keeps the script's values.
+        """
         base = view_tensors(averaged)
         tensors = self._named()
         own = safetensors.torch.load(local) if local else {}
         own = {name: own[name] for name in (*self._excluded, *self._unaveraged) if name in own}
         own = {name: value for name, value in own.items() if name not in self._from_sums}
-        if names := [name for name, value in own.items() if value.shape != tensors[name].shape]:
-            # A buffer such as a quantization observer's gets its shape during training.
-            if excluded := [name for name in names if name in self._excluded]:
-                raise ScriptError(f"The shape of {format_names(excluded)} has changed since this member last trained.")
-            for name in names:
-                tensors[name].resize_(own[name].shape)
+        if (reshaped := self._reshaped(own)) and not may_reshape:
+            raise ScriptError(
+                f"The shape of {format_names(reshaped)} has changed since this member trained this model. Use the data "
+                "that it was trained on, or continue its job with the new data."
+            )
+        own = {name: value for name, value in own.items() if name not in reshaped}
+        for name, value in own.items():
+            if value.shape != tensors[name].shape:
+                # A buffer such as a quantization observer's gets its shape during training.
+                tensors[name].resize_(value.shape)
         self._assign(base | own)
         self._masters = MasterWeights(self.model, base)
 
     def load_shard(self, shard: bytes) -> list[str]:
-        """Copy some float32 parameters into the model ahead of `load`, and return their names."""
-        values = view_tensors(shard)
-        self._assign(values)
+        """Copy pieces of float32 parameters into the model ahead of `load`, and return their names."""
+        values, tensors = view_tensors(shard), self._named()
+        with self._unmerged():
+            for piece, value in values.items():
+                rows_of(piece, tensors).copy_(value)
         return list(values)
 
-    def shard(self, names: Iterable[str]) -> Gathered:
-        """Like `averaged`, for parameters that it has checked and omitted."""
+    def shard(self, pieces: Iterable[str]) -> Gathered:
+        """Like `averaged`, for pieces of the parameters that it has checked and omitted."""
         tensors = self._named()
-        return gather_tensors({name: tensors[name] for name in names})
+        return gather_tensors({piece: rows_of(piece, tensors) for piece in pieces})
 
     def _assign(self, values: Tensors) -> None:
         tensors = self._named()
+        with self._unmerged():
+            for name, value in values.items():
+                tensors[name].copy_(value)
+
+    @contextmanager
+    def _unmerged(self) -> Iterator[None]:
         with kept_modes(self.model), torch.no_grad():
             for layer in self._merging_layers().values():
                 layer.train()
-            for name, value in values.items():
-                tensors[name].copy_(value)
+            yield
 
     def undo_quantization(self, trained: bytes, loaded: bytes) -> None:
         """Go back to these trained parameters, if the loaded ones differ from them only by rounding.
@@ -171,9 +206,9 @@ class ModelTensors:
         return gather_tensors({name: value for name, value in result.items() if name not in omitted})
 
     def parameters(self) -> dict[str, torch.Tensor]:
-        """The parameters that are averaged."""
+        """The parameters that are averaged. `averaged` reports one that training has removed."""
         tensors = self._named()
-        return {name: tensors[name] for name in self._parameters}
+        return {name: tensors[name] for name in self._parameters if name in tensors}
 
     def batch_norms(self) -> dict[str, nn.Module]:
         """The BatchNorm layers whose statistics are averaged, by the name of their running mean."""
@@ -188,6 +223,8 @@ class ModelTensors:
     def state_dict(self, *, with_excluded: bool) -> bytes:
         """Return the model's own state dict, in safetensors format."""
         state, omitted = self.model.state_dict(), () if with_excluded else self._excluded
+        tensors = self._named()
+        require_exportable(state, sum(4 * tensors[name].numel() for name in self._shapes))
         return encode_state(
             {uncompiled(name): value for name, value in state.items() if self._aliases.get(name, name) not in omitted}
         )

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from node.base.ml.vectors import Vector
 from node.learning.spec.preprocessing import Preprocessing, named_pooled_layers
 
 
@@ -20,14 +21,13 @@ class TrainedStatistics:
 
 
 def trained_statistics(
-    preprocessing: Preprocessing, base: bytes, trained: bytes, progress: Sequence[float]
+    preprocessing: Preprocessing, base: Vector, trained: Vector, progress: Sequence[float]
 ) -> tuple[TrainedStatistics, ...]:
     """The pooled layers of these parameters. `progress` is as in `Trained`."""
-    before, after = np.frombuffer(base, "<f4"), np.frombuffer(trained, "<f4")
     layers = []
     for (name, layer), moved in zip(named_pooled_layers(preprocessing).items(), progress, strict=False):
         positions = np.r_[layer.mean : layer.mean + layer.channels, layer.variance : layer.variance + layer.channels]
         layers.append(
-            TrainedStatistics(name, moved, tuple(before[positions].tolist()), tuple(after[positions].tolist()))
+            TrainedStatistics(name, moved, tuple(base[positions].tolist()), tuple(trained[positions].tolist()))
         )
     return tuple(layers)

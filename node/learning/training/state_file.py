@@ -8,12 +8,24 @@ import safetensors.torch
 import torch
 
 from node.base.documents import read_object
+from node.base.sandbox.framing import BODY_BYTES_MAX
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import format_names
 
 _EXTRA: Final = "extra_state"
 """The key in the safetensors metadata whose JSON has the entries that are not tensors."""
 _LENGTH_BYTES: Final = 8
+
+
+def require_exportable(state: Mapping[str, Any], model_bytes: int) -> None:
+    """Raise `ProgramError` if a state dict is too much larger than its model file to leave the program's process."""
+    size = sum(value.nbytes for value in state.values() if getattr(value, "layout", None) == torch.strided)
+    size_max = BODY_BYTES_MAX + model_bytes
+    if size > size_max - BODY_BYTES_MAX // 100:
+        raise ProgramError(
+            f"The state dict has {size >> 20} MiB with the frozen tensors; at most {size_max >> 20} MiB can be "
+            "exported. Leave those out with --trained-only, or export a PEFT adapter with --peft."
+        )
 
 
 def encode_state(state: Mapping[str, Any]) -> bytes:

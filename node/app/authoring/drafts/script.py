@@ -1,7 +1,6 @@
 """Drafts a job from a training script: a job file, a folder program with a copy of it, and its initial model."""
 
 import os
-import re
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
@@ -9,8 +8,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+import safetensors.numpy
+
 from node.app.authoring.drafts.pooled import pooled_lines
 from node.app.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
+from node.app.authoring.drafts.script_arguments import portable_arguments
 from node.app.authoring.drafts.script_pins import declared_pins
 from node.app.authoring.drafts.script_privacy import PRIVATE_NOTES, privacy_lines
 from node.app.authoring.drafts.script_sources import (
@@ -42,15 +44,17 @@ from node.learning.script.environment import (
 )
 from node.learning.script.kept import MODULES_OF_LAST_ROUND
 from node.learning.script.layout import (
-    DATA_PLACEHOLDER,
     LAYOUT_FILE,
+    METRICS_SETTING,
     SCRIPT_FOLDER,
     VERSION,
     VERSION_SETTING,
     WORKING_FILES_SETTING,
 )
+from node.learning.script.peft_adapter import ADAPTER_FILE
 from node.learning.script.private_jobs import require_same_privacy
 from node.learning.script.process import PYTHON_VARIABLE, Introduction, ScriptProcess, link_files, metrics_in
+from node.learning.spec.shared_tables import SHARED_TABLES, TABLES_SETTING, listed_tables
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.learning.spec.variables import ROUNDS_VARIABLE
 
@@ -63,10 +67,10 @@ build_model, load_data, train, evaluate = script.build_model, script.load_data, 
 loss, predict = script.loss, script.predict
 '''
 _NAMES_SHOWN_MAX: Final = 4
+_TABLES_MAX: Final = 64
 _RANKS_NOTE: Final = (
     "The script uses torch.distributed or Accelerate, so each member runs it on as many ranks as its `workers`."
 )
-_PATH_OPTION: Final = re.compile(r"(dir|directory|folder|path|root|(?<!pro)file)s?$", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +96,8 @@ class _Run:
     """The files of the modules that it imported."""
     read: set[Path]
     trace: Trace
+    adapter: str
+    """See `Adapter`. Empty if the model has none."""
     needs_torchrun: bool = False
 
 
@@ -149,7 +155,7 @@ def draft_script(
             raise ScriptError("\n".join([str(error), *doubts])) from error
         require_same_privacy(is_job_private=epsilon is not None, is_script_private=run.facts.is_private)
         copy = _copy_code(script, run, data, code, draft.extra, packages)
-        program = _program_files(copy, run.facts, pins)
+        program = _program_files(copy, run, pins)
         # A private job selects no best model, so it needs no evident metric.
         recipe, metric_note = _recipe_lines(run.facts, run.metrics, runs_unedited=runs_unedited or run.facts.is_private)
         config = _model_config(script, words, code, copy, run)
@@ -186,8 +192,11 @@ def _copy_code(
     return _Copy(sources, list(origins.values()), requirements, configs, unsent)
 
 
-def _program_files(copy: _Copy, facts: Introduction, pins: Sequence[str]) -> dict[str, str]:
-    files = {SINGLE_FILE: _ENTRY, LAYOUT_FILE: facts.layout.encode(), "requirements.txt": "\n".join(copy.requirements)}
+def _program_files(copy: _Copy, run: _Run, pins: Sequence[str]) -> dict[str, str]:
+    layout = run.facts.layout.encode()
+    files = {SINGLE_FILE: _ENTRY, LAYOUT_FILE: layout, "requirements.txt": "\n".join(copy.requirements)}
+    if run.adapter:
+        files[ADAPTER_FILE] = run.adapter
     if pins:
         files[PINS_FILE] = "\n".join(pins)
     return files | {os.path.normpath(f"{SCRIPT_FOLDER}/{path}"): text for path, text in copy.sources.items()}
@@ -199,6 +208,10 @@ def _model_config(
     config: dict[str, object] = {"script": script.name, "arguments": words, VERSION_SETTING: VERSION}
     if run.facts.removes_data_parallel:
         config[UNWRAPPED_SETTING] = True
+    if run.metrics and not run.facts.is_private:
+        config[METRICS_SETTING] = list(run.metrics)
+    if run.facts.tables and not run.facts.is_private:
+        config[TABLES_SETTING] = run.facts.tables[:_TABLES_MAX]
     if code:
         config[WORKING_FILES_SETTING] = sorted(code)
     if torchrun.uses_process_group(copy.sources.values()):
@@ -290,7 +303,9 @@ def _run_to_loop(
     try:
         trace = Trace.of(process)
         _, (initial, modules) = process.call({"do": "initial"})
-        reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [initial, b""])
+        _, (adapter,) = process.call({"do": "adapter"})
+        # The script still has the initial model.
+        reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [safetensors.numpy.save({}), b""])
         if process.introduction.is_private:
             process.call({"do": "check-private"})
         _, (read,) = process.call({"do": "read-files"})
@@ -300,54 +315,8 @@ def _run_to_loop(
     opened = {Path(os.path.realpath(file)) for file in os.fsdecode(read).split("\0") if file}
     layout = replace(process.introduction.layout, same=trace.same)
     layout, initial = without_buffers(layout, initial, buffers_from_sums(trace, start, scratch))
-    return _Run(replace(process.introduction, layout=layout), initial, metrics_in(reply), loaded, opened, trace)
-
-
-def portable_arguments(
-    arguments: Sequence[str], data: Sequence[Path], extra: Mapping[str, Path]
-) -> tuple[list[str], list[str]]:
-    """Replace paths to the data or to extra files with ones that work at every member. Also returns notes.
-
-    A bare name, as in `--dataset digits`, may not be a path. It counts as one only if `data` spells it the same way.
-    """
-    places = [*extra.items(), *((DATA_PLACEHOLDER, path.resolve()) for path in data)]
-    words, notes = list(arguments), list[str]()
-    for at, word in enumerate(arguments):
-        option, equals, value = word.partition("=") if "=" in word and not os.path.exists(word) else ("", "", word)
-        # Hydra's overrides may quote a value.
-        quote = value[0] if equals and re.fullmatch(r"""(["']).+\1""", value) else ""
-        value = value.removeprefix(quote).removesuffix(quote)
-        if not value or not os.path.exists(value):
-            continue
-        path = Path(value).resolve()
-        if (found := next((pair for pair in places if path.is_relative_to(pair[1])), None)) is None:
-            continue
-        flag = arguments[at - 1] if at and not equals and re.fullmatch("-[^=]+", arguments[at - 1]) else ""
-        is_path = "/" in value or value in (".", "..") or (path.is_file() and "." in value)
-        if found[0] == DATA_PLACEHOLDER and not is_path and not _PATH_OPTION.search(option or flag):
-            shown = f"`{flag} {word}`" if flag else f"`{word}`"
-            if Path(value) not in data:
-                notes.append(
-                    Message.note(
-                        "argument-kept",
-                        "The argument {argument} stays as it is. If it is your data's path, write ./{value} in it.",
-                        argument=shown,
-                        value=value,
-                    )
-                )
-                continue
-            notes.append(
-                Message.warning(
-                    "argument-replaced",
-                    "in the argument {argument}, each member's data path replaces {value}. If it is a name and not a "
-                    "path, keep it by giving --data as an absolute path. Otherwise, write ./{value} in the argument.",
-                    argument=shown,
-                    value=value,
-                )
-            )
-        place, slash = Path(found[0], path.relative_to(found[1])).as_posix(), "/" if value.endswith("/") else ""
-        words[at] = f"{option}{equals}{quote}{place}{slash}{quote}"
-    return words, notes
+    facts = replace(process.introduction, layout=layout)
+    return _Run(facts, initial, metrics_in(reply), loaded, opened, trace, adapter.decode())
 
 
 def _recipe_lines(
@@ -375,7 +344,12 @@ def _recipe_lines(
                 metrics=_listed(list(metrics)),
             )
         )
-    return [*lines, f"# {example}"], f"Set `metric` in the job file to one of the script's: {_listed(list(metrics))}."
+    return [*lines, f"# {example}"], Message.warning(
+        "no-selection-metric",
+        "`evaluate` returns no loss, so the job cannot run yet. Set `metric` in the job file to one of the script's: "
+        "{metrics}.",
+        metrics=_listed(list(metrics)),
+    )
 
 
 def _run_notes(run: _Run, copy: _Copy, metric_note: str) -> list[str]:
@@ -413,6 +387,8 @@ def _model_notes(facts: Introduction) -> list[str]:
                 tensors=_listed(layout.excluded),
             )
         )
+    if facts.tables and not facts.is_private:
+        notes.append(Message.note("tables-shared", SHARED_TABLES, tables=listed_tables(facts.tables)))
     if facts.keeps_modules and facts.end_with == "best":
         notes.append(MODULES_OF_LAST_ROUND)
     unaveraged = [name for name in layout.unaveraged if name not in layout.from_sums]

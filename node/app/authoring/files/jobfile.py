@@ -27,6 +27,7 @@ from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.job_toml import read_toml
 from node.app.authoring.files.pooled_metrics import resolve_pooling
 from node.app.authoring.files.program_table import ProgramTable
+from node.app.authoring.files.script_features import require_selection_metric
 from node.base.config_files import parse_json, read_config
 from node.base.errors import describe_errors
 from node.base.file_limits import OversizedError
@@ -271,6 +272,7 @@ class JobFile(StrictModel):
         count = len(terms.participants) or count
         with _blaming(file):
             self._check_participants(count)
+            require_selection_metric(JobSpec.lenient(terms.recipe))
         about = self.about.terms(self.keep_until)
         if self.family.is_exact:
             return JobProposal(terms, replace(exact_options(count), about=about), notes)

@@ -1,6 +1,6 @@
-"""Finds what a script uses that earlier releases lack, where it would fail with a plain Python error.
+"""Finds why a script would fail only in round 1: it lacks the job's metric, or uses what earlier releases lack.
 
-This reads the source, because a draft does not run the script's loop. It misses a use under another name.
+The second test reads the source, because a draft does not run the script's loop. It misses a use under another name.
 """
 
 import ast
@@ -10,9 +10,10 @@ from contextlib import suppress
 from typing import Final
 
 from node.base.sandbox.bundle import files_in
+from node.learning.adapter.results import with_loss
 from node.learning.script import torchrun
 from node.learning.script.environment import ScriptError
-from node.learning.script.layout import WORKING_FILES_SETTING, Layout
+from node.learning.script.layout import METRICS_SETTING, WORKING_FILES_SETTING, Layout
 from node.learning.spec.job import JobSpec
 from node.learning.spec.sums import SUMS_SINCE
 
@@ -61,6 +62,22 @@ def require_protocol(spec: JobSpec, protocol: int) -> None:
             f"lepton.{'sum' if spec.sums else 'same'} needs protocol version {SUMS_SINCE}, but the network has "
             f"{protocol}. Run `lepton network upgrade`, or put the values in the script as constants."
         )
+
+
+def require_selection_metric(spec: JobSpec) -> None:
+    """Raise `ValueError` if the job selects its model by a metric that the script did not return in its draft."""
+    if spec.program is None or not spec.family.is_resident or not spec.holds_out or spec.claims_privacy:
+        return
+    returned = spec.program.config.get(METRICS_SETTING)
+    if not isinstance(returned, tuple) or not returned:
+        return
+    if spec.selection.name in with_loss(dict.fromkeys(map(str, returned))):
+        return
+    raise ValueError(
+        f"the job selects its best model by `{spec.selection.name}`, but the script's `evaluate` returned only "
+        f"{', '.join(map(str, returned))}. Name one of these in [recipe], such as metric = "
+        f'{{ name = "{returned[0]}", direction = "maximize" }}, or change the script and draft it again'
+    )
 
 
 def _features_of(call: ast.Call) -> Iterator[str]:

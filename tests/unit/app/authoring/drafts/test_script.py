@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from node.app.authoring.drafts.script import _recipe_lines, draft_script, portable_arguments
+from node.app.authoring.drafts.script import _recipe_lines, draft_script
+from node.app.authoring.drafts.script_arguments import portable_arguments
 from node.app.authoring.drafts.script_sources import opened_code, read_by_script, requirements_of, script_sources
 from node.app.authoring.files.jobfile import read_proposal
 from node.app.jobs.evaluation import EvaluationProposal

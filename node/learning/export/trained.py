@@ -1,0 +1,89 @@
+"""Exports only what a job has trained. Nothing here runs the job's program, or reads its frozen base model."""
+
+import json
+from collections.abc import Callable
+from typing import Final
+
+import torch
+
+from node.base.buffers.views import Buffer
+from node.base.messages import Message
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.output import printable
+from node.learning.program.loader import decode_tensor, format_names
+from node.learning.script.layout import Layout, uncompiled
+from node.learning.script.peft_adapter import CONFIG_FILE, WEIGHTS_FILE, Adapter
+from node.learning.spec.modelfile import open_model
+from node.learning.spec.models import Program
+from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.training.flat_vector import tensors_of
+from node.learning.training.state_file import decode_state, encode_state
+
+_INSTEAD: Final = "Export with --trained-only instead, and pass that file to load_state_dict with strict=False."
+
+
+def trained_state(file: Buffer, local: bytes | None) -> bytes:
+    """The trained tensors in safetensors format. `local` has those that a script keeps at this member.
+
+    Raises `LearnerError`.
+    """
+    return encode_state({uncompiled(name): value for name, value in _trained_tensors(file, local).items()})
+
+
+def peft_files(file: Buffer, local: bytes | None, note: Callable[[str], None]) -> dict[str, bytes]:
+    """The contents of a folder for `PeftModel.from_pretrained`, by name. Raises `LearnerError`."""
+    source = _script_source(file)
+    if source is None or (adapter := Adapter.in_source(source)) is None:
+        raise LearnerError(
+            "The job records no PEFT adapter. That needs a training script whose model has exactly one adapter, and "
+            f"that was drafted with Lepton 0.8.0 or later. {_INSTEAD}"
+        )
+    layout = Layout.in_source(source)
+    saved = set(adapter.tensors.values())
+    if unsaved := [name for name in layout.parameters if name not in saved]:
+        raise LearnerError(
+            f"The job trained {_names(unsaved)}, which a PEFT folder would lack. {_INSTEAD} In a new job, list such "
+            "layers in the adapter's `modules_to_save`."
+        )
+    tensors = _trained_tensors(file, local)
+    if missing := [key for key, name in adapter.tensors.items() if name not in tensors]:
+        raise LearnerError(
+            f"A PEFT folder needs {_names(missing)}, which the job did not train, or which exists only at a member "
+            f"that trained this model. {_INSTEAD}"
+        )
+    others = [name for name, value in tensors.items() if name not in saved and value.is_floating_point()]
+    if others:
+        note(
+            Message.warning(
+                "adapter-lacks-tensors",
+                "the adapter lacks {tensors}, which training may have changed. --trained-only exports them too",
+                tensors=_names(others),
+            )
+        )
+    weights = {uncompiled(key): tensors[name] for key, name in adapter.tensors.items() if name is not None}
+    return {WEIGHTS_FILE: encode_state(weights), CONFIG_FILE: json.dumps(adapter.config, indent=2).encode()}
+
+
+def _trained_tensors(file: Buffer, local: bytes | None) -> dict[str, torch.Tensor]:
+    preprocessing_json, parameters = open_model(memoryview(file))
+    stored = tensors_of(read_preprocessing(preprocessing_json), parameters)
+    tensors = dict(decode_tensor(name, value) for name, value in stored.items())
+    if not local or (source := _script_source(file)) is None:
+        return tensors
+    try:
+        own = decode_state(local)
+    except ValueError as error:
+        raise LearnerError(f"This member's excluded layers are damaged: {error!s:.200}.") from error
+    layout = Layout.in_source(source)
+    names = (*layout.excluded, *layout.unaveraged)
+    return tensors | {name: own[name] for name in names if isinstance(own.get(name), torch.Tensor)}
+
+
+def _script_source(file: Buffer) -> str | None:
+    recipe = read_preprocessing(open_model(memoryview(file))[0]).recipe
+    return recipe.model.source if isinstance(recipe.model, Program) and recipe.family.is_resident else None
+
+
+def _names(names: list[str]) -> str:
+    """The proposer has chosen them."""
+    return printable(format_names(names))

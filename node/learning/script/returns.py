@@ -1,0 +1,290 @@
+"""Notices when a script's training returns to this member's earlier weights, and so discards the global model.
+
+Loading the global model shifts the weights away from this member's last ones. A script that keeps its own copy of the
+weights undoes that shift. Two tests find it, and both only read a sample of each parameter:
+
+- In every round: at the first step or at the end, the weights are exactly those with which an earlier round ended.
+- In the first rounds: the weights move back along the shift. Honest training does so too, toward this member's own
+  optimum. So only the movement counts that neither the gradients nor PyTorch's own optimizers explain.
+"""
+
+import math
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Any, Final
+
+import torch
+from blake3 import blake3
+from torch.optim import Optimizer
+from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
+
+from node.base.messages import Message
+from node.learning.program.loader import format_names
+
+SAMPLE_VALUES: Final = 256
+"""Of each tensor."""
+ROUNDS_REMEMBERED: Final = 200
+ROUNDS_WATCHED: Final = 2
+"""The rounds whose steps are watched. The first round of a process doesn't count, because it has no shift."""
+TENSORS_WATCHED: Final = 32
+"""Each is read three times in every step."""
+UNDONE_MIN: Final = 0.2
+"""The share of the shift that must be undone."""
+ALIGNMENT_MIN: Final = 0.6
+"""The least cosine between the movement and the way back."""
+_RETURNED_SHARE_MIN: Final = 0.25
+"""Of all watched values. A few small tensors can move back by chance."""
+_VALUES_MIN: Final = 32
+"""In a smaller tensor, the steps of an unknown optimizer often point back by chance."""
+_UNEXPLAINED_MIN: Final = 0.15
+"""If the honest directions leave less of the way back, what remains is noise."""
+
+Tensors = dict[str, torch.Tensor]
+Parameters = Callable[[], Mapping[str, torch.Tensor]]
+"""Returns the averaged parameters, whose objects a script may replace."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Round:
+    """The samples at the start and at the end of a round."""
+
+    loaded: Tensors
+    trained: Tensors
+
+
+@dataclass(frozen=True, slots=True)
+class _Ending:
+    """The digests of a `_Round`."""
+
+    loaded: bytes
+    trained: Mapping[str, bytes]
+
+
+class ReturnWatcher:
+    """Watches the rounds of one process, and warns at most once."""
+
+    def __init__(self, parameters: Parameters, warn: Callable[[str], None]) -> None:
+        self._parameters = parameters
+        self._sample = _Sample(parameters())
+        self._warn = warn
+        self._has_warned = False
+        self._last: _Round | None = None
+        self._endings: deque[_Ending] = deque(maxlen=ROUNDS_REMEMBERED)
+        self._rounds_watched = 0
+
+    @contextmanager
+    def watching(self, *, is_shifted: bool) -> Iterator[None]:
+        """Watch one round. `is_shifted` is False if the loaded model is this member's own last one."""
+        sample = self._sample
+        sample.follow(self._parameters())
+        loaded = sample.weights()
+        repeated: list[list[str]] = []
+
+        def before_step(*_arguments: Any) -> None:
+            if not torch.compiler.is_compiling() and not repeated:
+                repeated.append(self._repeated(loaded, sample.weights()))
+
+        movement = None
+        with ExitStack() as hooks:
+            hooks.enter_context(register_optimizer_step_pre_hook(before_step))
+            if is_shifted and self._last is not None and self._rounds_watched < ROUNDS_WATCHED:
+                self._rounds_watched += 1
+                movement = _Movement(sample, loaded, self._last)
+                hooks.enter_context(register_optimizer_step_pre_hook(movement.before_step))
+                hooks.enter_context(register_optimizer_step_post_hook(movement.after_step))
+            yield
+        sample.follow(self._parameters())
+        trained = sample.weights()
+        repeated.append(self._repeated(loaded, trained))
+        self._last = _Round(loaded, trained)
+        self._endings.append(_Ending(_digest(loaded.values()), {name: _digest([trained[name]]) for name in trained}))
+        if names := repeated[0] or repeated[-1]:
+            self._warn_once(_reloaded_warning(names))
+        elif movement is not None and (names := movement.returned()):
+            self._warn_once(_returned_warning(names, movement.unknown_optimizer))
+
+    def _warn_once(self, warning: str) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            self._warn(warning)
+
+    def _repeated(self, loaded: Tensors, weights: Tensors) -> list[str]:
+        """The tensors that are as at the end of a round that started from another model."""
+        start = _digest(loaded.values())
+        earlier = [ending.trained for ending in self._endings if ending.loaded != start]
+        names = []
+        for name, value in weights.items():
+            # A constant may be a bound to which the script clamps the tensor.
+            if not torch.equal(value, loaded[name]) and value.min() < value.max():
+                digest = _digest([value])
+                if any(trained.get(name) == digest for trained in earlier):
+                    names.append(name)
+        return names
+
+
+class _Sample:
+    """The same positions of each parameter in every round."""
+
+    def __init__(self, parameters: Mapping[str, torch.Tensor]) -> None:
+        self._parameters = parameters
+        self._shapes = {name: value.shape for name, value in parameters.items() if value.numel()}
+        self._positions = {name: _positions(shape) for name, shape in self._shapes.items()}
+
+    def follow(self, parameters: Mapping[str, torch.Tensor]) -> None:
+        """Read these objects from now on."""
+        self._parameters = {**self._parameters, **parameters}
+
+    def weights(self, names: Iterable[str] | None = None) -> Tensors:
+        return {name: self._take(name, self._parameters[name]) for name in names or self._shapes}
+
+    def gradients(self, names: Iterable[str]) -> Tensors:
+        """Those that are dense."""
+        gradients = {}
+        for name in names:
+            gradient = self._parameters[name].grad
+            if gradient is not None and gradient.layout == torch.strided:
+                gradients[name] = self._take(name, gradient)
+        return gradients
+
+    def _take(self, name: str, value: torch.Tensor) -> torch.Tensor:
+        positions = self._positions[name]
+        if value.shape != self._shapes[name]:
+            # The end of the round reports that.
+            return torch.full([len(positions[0])], math.nan, dtype=torch.float64, device="cpu")
+        values: torch.Tensor = torch.atleast_1d(value.detach().as_subclass(torch.Tensor))  # type: ignore[no-untyped-call]
+        return values[positions].cpu().double()
+
+
+class _Movement:
+    """How one round moves some of the tensors, and what could explain that."""
+
+    def __init__(self, sample: _Sample, loaded: Tensors, last: _Round) -> None:
+        stride = math.ceil(len(loaded) / TENSORS_WATCHED)
+        self._names = list(loaded)[:: stride or 1]
+        self._sample = sample
+        self._loaded = loaded
+        self._last = last
+        self._by_pytorch = {name: torch.zeros_like(loaded[name]) for name in self._names}
+        self._gradient_sums = {name: torch.zeros_like(loaded[name]) for name in self._names}
+        self._squared_sums = {name: torch.zeros_like(loaded[name]) for name in self._names}
+        self._before_step = loaded
+        self._steps = 0
+        self._returned: list[str] = []
+        self.unknown_optimizer: str | None = None
+        """The name of one that has taken a step, and is not PyTorch's."""
+
+    def before_step(self, *_arguments: Any) -> None:
+        if torch.compiler.is_compiling():
+            return
+        self._before_step = self._sample.weights(self._names)
+        # After steps 1, 2, 4 and so on, because later training can bury an early jump.
+        if self._steps.bit_count() == 1 and not self._returned:
+            self._returned = self._returning(self._before_step)
+
+    def after_step(self, optimizer: Optimizer, *_arguments: Any) -> None:
+        if torch.compiler.is_compiling():
+            return
+        self._steps += 1
+        for name, gradient in self._sample.gradients(self._names).items():
+            self._gradient_sums[name] += gradient
+            self._squared_sums[name] += gradient.square()
+        if not type(optimizer).__module__.startswith("torch."):
+            self.unknown_optimizer = type(optimizer).__name__
+            return
+        for name, value in self._sample.weights(self._names).items():
+            self._by_pytorch[name] += value - self._before_step[name]
+
+    def returned(self) -> list[str]:
+        """The tensors that have moved back. Empty if no optimizer has shown the gradients."""
+        if self._returned or not self._steps:
+            return self._returned
+        return self._returning(self._sample.weights(self._names))
+
+    def _returning(self, weights: Tensors) -> list[str]:
+        if self.unknown_optimizer is not None:
+            weights = {name: value for name, value in weights.items() if len(value) >= _VALUES_MIN}
+        names = [name for name, value in weights.items() if self._moves_back(name, value)]
+        returned_values = sum(len(weights[name]) for name in names)
+        return names if returned_values >= _RETURNED_SHARE_MIN * sum(map(len, weights.values())) else []
+
+    def _moves_back(self, name: str, weights: torch.Tensor) -> bool:
+        whole_way = self._last.trained[name] - self._loaded[name]
+        # Momentum, and the pull of this member's data, continue the last round's update.
+        last_update = self._last.trained[name] - self._last.loaded[name]
+        like_sgd = self._gradient_sums[name]
+        like_adam = like_sgd / self._squared_sums[name].sqrt()
+        honest = [last_update, self._by_pytorch[name], like_sgd, like_adam]
+        way_back = _residual(whole_way, honest)
+        if not way_back.norm() > _UNEXPLAINED_MIN * whole_way.norm():
+            return False
+        movement = _residual(weights - self._loaded[name], honest)
+        product = movement @ way_back
+        is_far = product > UNDONE_MIN * way_back.square().sum()
+        is_aligned = product > ALIGNMENT_MIN * movement.norm() * way_back.norm()
+        return bool(is_far and is_aligned)
+
+
+def _residual(vector: torch.Tensor, directions: list[torch.Tensor]) -> torch.Tensor:
+    """What a regression on these directions leaves of the vector."""
+    columns = torch.stack(directions, dim=1).nan_to_num(0, 0, 0)
+    columns = (columns / columns.norm(dim=0)).nan_to_num(0, 0, 0)
+    inverse: torch.Tensor = torch.linalg.pinv(columns, rtol=1e-6)
+    return vector - columns @ (inverse @ vector)
+
+
+def shift(parameters: Mapping[str, torch.Tensor]) -> None:
+    """Move each parameter at random by half of its size, in place of the other members' training."""
+    generator = torch.Generator().manual_seed(0)
+    for value in parameters.values():
+        weights = torch.atleast_1d(value.detach())  # type: ignore[no-untyped-call]
+        size = float(torch.linalg.vector_norm(weights)) / math.sqrt(max(1, weights.numel()))
+        # A product of a column and a row needs no second copy of a large tensor.
+        signs = torch.randn([*weights.shape[:-1], 1], generator=generator, device="cpu").sign()
+        row = torch.randn(weights.shape[-1], generator=generator, device="cpu")
+        weights.addcmul_(signs.to(weights), row.to(weights), value=size / 2)
+
+
+def _positions(shape: torch.Size) -> tuple[torch.Tensor, ...]:
+    count = shape.numel()
+    if count <= SAMPLE_VALUES:
+        flat = torch.arange(count, device="cpu")
+    else:
+        flat = torch.randint(count, [SAMPLE_VALUES], generator=torch.Generator().manual_seed(0), device="cpu")
+    with torch.device("cpu"):
+        return torch.unravel_index(flat, shape or (1,))
+
+
+def _digest(samples: Iterable[torch.Tensor]) -> bytes:
+    return blake3(b"".join(sample.numpy().tobytes() for sample in samples)).digest()
+
+
+def _reloaded_warning(names: list[str]) -> str:
+    return Message.warning(
+        "weights-reloaded",
+        "the script sets {tensors} back to this member's weights of an earlier round, and so discards the global "
+        "model. Don't load a best checkpoint or another saved copy inside the loop: the job selects the best model "
+        'itself, and end_with="best" loads it after the loop.',
+        tensors=format_names(names),
+    )
+
+
+def _returned_warning(names: list[str], optimizer: str | None) -> str:
+    if optimizer is None:
+        return Message.warning(
+            "copy-discards-model",
+            "training moves tensors such as {tensors} back to this member's own earlier weights, and so discards the "
+            "global model that each round loads. The script keeps a copy of them, such as float32 master weights, a "
+            "moving average or Lookahead's slow weights. Set that copy from the model at the start of each round.",
+            tensors=format_names(names[:3]),
+        )
+    return Message.warning(
+        "optimizer-discards-model",
+        "training moves tensors such as {tensors} back to this member's own earlier weights, and so discards the "
+        "global model that each round loads. Probably the optimizer {optimizer} keeps a copy of them: create it inside "
+        "the loop, or use another one, such as AdamW. If the script keeps a copy, set that from the model at the start "
+        "of each round. If neither does, each round reaches this member's own optimum, so shorten the rounds.",
+        optimizer=optimizer,
+        tensors=format_names(names[:3]),
+    )
