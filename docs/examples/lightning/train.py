@@ -1,6 +1,7 @@
 """Classifies 8 x 8 images of digits with Lightning, a one-cycle schedule and gradient accumulation."""
 
 import argparse
+import os
 from typing import Any
 
 import lightning
@@ -26,8 +27,8 @@ class Classifier(lightning.LightningModule):
     def validation_step(self, batch: list[torch.Tensor]) -> None:
         x, y = batch
         logits = self.layers(x)
-        self.log("val_loss", nn.functional.cross_entropy(logits, y))
-        self.log("val_accuracy", (logits.argmax(1) == y).float().mean())
+        self.log("val_loss", nn.functional.cross_entropy(logits, y), sync_dist=True)
+        self.log("val_accuracy", (logits.argmax(1) == y).float().mean(), sync_dist=True)
 
     def configure_optimizers(self) -> Any:
         optimizer = torch.optim.SGD(self.parameters(), lr=0.3, momentum=0.9)
@@ -47,7 +48,10 @@ model = Classifier()
 trainer = lightning.Trainer(
     max_epochs=args.epochs,
     accumulate_grad_batches=2,
-    devices=1,
-    callbacks=[lepton.LightningCallback()],
+    devices=int(os.environ.get("WORLD_SIZE", 1)),
+    # With "best", a job's `fit` ends with its result instead of the last round's model.
+    callbacks=[lepton.LightningCallback(end_with="best")],
 )
 trainer.fit(model, DataLoader(train_set, batch_size=16, shuffle=True), DataLoader(val_set, batch_size=64))
+# The checkpoints that Lightning saves during `fit` hold this member's model before averaging.
+trainer.save_checkpoint("model.ckpt")

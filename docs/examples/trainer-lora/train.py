@@ -31,6 +31,7 @@ trainer = transformers.Trainer(
     processing_class=tokenizer,
     compute_metrics=lambda result: {"accuracy": (result.predictions.argmax(1) == result.label_ids).mean()},
 )
-trainer.add_callback(lepton.TrainerCallback(trainer))
+# With "best", a job's training ends with its result instead of the last round's model, so that is what gets saved.
+trainer.add_callback(lepton.TrainerCallback(trainer, end_with="best"))
 trainer.train()
 trainer.save_model("adapter")

@@ -71,7 +71,7 @@ class Example:
 @pytest.fixture(
     params=[
         Example("plain-loop", "digits.npz", 10, "model.pt"),
-        Example("lightning", "digits.npz", 10, "lightning_logs/*/checkpoints/*.ckpt"),
+        Example("lightning", "digits.npz", 10, "model.ckpt"),
         Example("trainer-lora", "texts.csv", 13, "adapter/adapter_model.safetensors"),
     ],
     ids=lambda example: example.name,
