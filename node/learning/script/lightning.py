@@ -10,16 +10,19 @@ from importlib.util import find_spec
 from typing import Any, Final
 
 import torch
+from torch.utils.data import DistributedSampler
 
 from node.learning.script.batching import RoundBatches, batches, checked_steps
 from node.learning.script.ending import EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.kept import Keep
 from node.learning.script.loop import rounds
+from node.learning.script.process_group import become_only_rank, gather_from_ranks
 from node.learning.script.schedule import ScheduleSnapshot
 from node.learning.script.stepper import RoundStepper, note, unknown_count, valid_metrics
 from node.learning.script.strays import Local
 from node.learning.script.tensors import Exclusion
+from node.learning.script.torchrun import rank_count
 from node.learning.script.versions import require_supported
 
 _PACKAGES: Final = [
@@ -27,12 +30,15 @@ _PACKAGES: Final = [
 ]
 if not _PACKAGES:
     raise ModuleNotFoundError("LightningCallback needs Lightning. Run: pip install lightning", name="lightning")
+_DEVICES_ADVICE: Final = 'Pass `devices=int(os.environ.get("WORLD_SIZE", 1))`, which follows each member\'s `workers`.'
 
 
 class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: ignore[misc]
     """Federates a Lightning `Trainer`, with one epoch per round. Outside a job, it does nothing.
 
         trainer = Trainer(max_epochs=10, callbacks=[lepton.LightningCallback()])
+
+    For several ranks, pass `devices=int(os.environ.get("WORLD_SIZE", 1))`. See docs/distributed-training.md.
 
     Args:
         steps_per_round: The number of optimizer steps in each of the trainer's epochs, and so in a round. They continue
@@ -68,6 +74,8 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         self._stepper: RoundStepper | None = None
         self._final: dict[str, torch.Tensor] = {}
         """The final global model, once training has ended."""
+        if in_job():
+            _guard_launches()
 
     def setup(self, trainer: Any, pl_module: Any, stage: str) -> None:
         if not in_job() or stage != "fit":
@@ -201,10 +209,16 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         while steps < trainer.max_steps and epochs != self._script_epochs:
             steps += len(_stepping_batches(trainer, epochs))
             epochs += 1
-        if (total := total_rounds(epochs)) > epochs:
+        total = total_rounds(epochs)
+        if total > epochs:
             raise ScriptError(
                 f"With `max_steps={trainer.max_steps}`, the trainer stops after {epochs} of the job's {total} rounds. "
                 f"Set `rounds = {epochs}` in the job file, or use only `max_epochs`, which follows the job."
+            )
+        if total < epochs and rank_count() > 1 and self._steps is None:
+            raise ScriptError(
+                f"The ranks share each epoch's batches, so the job's {total} rounds would end before "
+                f"`max_steps={trainer.max_steps}`. Use only `max_epochs`, or pass `steps_per_round=` to the callback."
             )
         return epochs
 
@@ -225,17 +239,45 @@ def _check(trainer: Any, module: Any) -> None:
     package = next(package for package in _PACKAGES if isinstance(trainer, package.Trainer))
     distribution = "lightning" if package.__name__ == "lightning.pytorch" else "pytorch-lightning"
     require_supported("LightningCallback", distribution, package.__version__)
-    if not _is_a(trainer.strategy, "SingleDeviceStrategy"):
-        raise ScriptError(
-            f"LightningCallback trains on one device, but the trainer uses {type(trainer.strategy).__name__}. "
-            'Pass `devices=1` and `strategy="auto"`.'
-        )
+    _check_strategy(trainer.strategy)
     if trainer.max_epochs == -1 and trainer.max_steps == -1:
         raise ScriptError("A job needs a number of rounds. Pass `max_epochs` to the trainer.")
     if trainer.max_steps != -1 and not module.automatic_optimization:
         raise ScriptError("With manual optimization, `max_steps` gives no number of rounds. Use `max_epochs` instead.")
     if any(_is_a(callback, "StochasticWeightAveraging") for callback in trainer.callbacks):
         raise ScriptError("StochasticWeightAveraging adds epochs and replaces the model with a local one. Remove it.")
+
+
+def _check_strategy(strategy: Any) -> None:
+    """Raise `ScriptError` unless the strategy trains whole models on exactly the ranks that Lepton has started."""
+    if _is_a(strategy, "SingleDeviceStrategy"):
+        devices = 1
+    elif _is_a(strategy, "DDPStrategy") and not _is_a(strategy, "DeepSpeedStrategy"):
+        if not _is_a(strategy.launcher, "_SubprocessScriptLauncher"):
+            raise ScriptError('The trainer would start its own processes, but Lepton does that. Pass `strategy="ddp"`.')
+        devices = strategy.num_processes * strategy.num_nodes
+    else:
+        raise ScriptError(f'LightningCallback does not support {type(strategy).__name__}. Pass `strategy="auto"`.')
+    if devices != rank_count():
+        raise ScriptError(
+            f"The trainer has `devices={devices}`, but this member's number of ranks is {rank_count()}. "
+            f"{_DEVICES_ADVICE}"
+        )
+
+
+def _guard_launches() -> None:
+    """Check each strategy before its launcher can start processes. No hook of a callback comes that early."""
+    for package in _PACKAGES:
+        call = package.trainer.call
+        if getattr(call._call_and_handle_interrupt, "func", None) is not _launch:
+            call._call_and_handle_interrupt = partial(_launch, call._call_and_handle_interrupt)
+
+
+def _launch(original: Callable[..., Any], trainer: Any, /, *arguments: Any, **keywords: Any) -> Any:
+    if in_job() and trainer.strategy.launcher is not None:
+        _check_strategy(trainer.strategy)
+        become_only_rank()
+    return original(trainer, *arguments, **keywords)
 
 
 def _check_steps(trainer: Any) -> None:
@@ -252,7 +294,9 @@ def _in_rounds(original: Callable[[], Any], trainer: Any, steps: int) -> Any:
     loaders, count = original(), steps * trainer.accumulate_grad_batches
     if not _is_a(loaders, "CombinedLoader"):
         loaders = package.utilities.CombinedLoader(loaders, "max_size_cycle")
-    loaders.flattened = [batches(loader, steps_per_round=count) for loader in loaders.flattened]
+    # Lightning gives a `DistributedSampler` only to a `DataLoader`, which `batches` hides.
+    shard = partial(trainer._data_connector._prepare_dataloader, shuffle=True, mode=trainer.state.stage)
+    loaders.flattened = [batches(shard(loader), steps_per_round=count) for loader in loaders.flattened]
     return loaders
 
 
@@ -288,11 +332,21 @@ def _evaluate(trainer: Any) -> dict[str, float]:
         loop.run()
         metrics = {name: float(value) for name, value in connector._callback_metrics.items() if value.numel() == 1}
     schedule.restore()
+    metrics = _mean_over_ranks(metrics)
     # `self.log(on_step=True)` repeats a metric under these names.
     repeated = {f"{name}_{suffix}" for name in metrics for suffix in ("step", "epoch")}
     return valid_metrics(
         {name: value for name, value in metrics.items() if name not in repeated}, "Call `self.log` in `validation_step`"
     )
+
+
+def _mean_over_ranks(metrics: dict[str, float]) -> dict[str, float]:
+    """Pool what the module logs without `sync_dist`. `DistributedSampler` gives all ranks equally many examples."""
+    values = defaultdict[str, list[float]](list)
+    for rank in gather_from_ranks(metrics):
+        for name, value in rank.items():
+            values[name].append(value)
+    return {name: sum(each) / len(each) for name, each in values.items()}
 
 
 def _seek(trainer: Any, origin: ScheduleSnapshot, epoch: int) -> None:
@@ -346,7 +400,7 @@ def _snapshot(trainer: Any) -> ScheduleSnapshot:
 
 
 def _count(combined: Any, limits: list[float], argument: str) -> Iterator[int]:
-    """The number of examples that each loader provides in an epoch of at most `limits` batches."""
+    """The number of examples that each loader provides to all ranks in an epoch of at most `limits` batches."""
     for given, given_limit in zip(combined.flattened, limits, strict=True):
         # Rounds of a fixed length get through all of the data.
         loader: Any = given.loader if isinstance(given, RoundBatches) else given
@@ -357,8 +411,20 @@ def _count(combined: Any, limits: list[float], argument: str) -> Iterator[int]:
             raise unknown_count(argument, "LightningCallback")
         # Scripts also split their data with samplers.
         sampler = getattr(batch_sampler, "sampler", None)
+        if rank_count() > 1:
+            sampler = _before_sharding(sampler or getattr(loader, "sampler", None), argument)
         count = min(len(dataset), len(sampler)) if isinstance(sampler, Sized) else len(dataset)
-        yield count if batch_size is None else int(min(count, limit * batch_size))
+        yield count if batch_size is None else int(min(count, limit * batch_size * rank_count()))
+
+
+def _before_sharding(sampler: Any, argument: str) -> Any:
+    """What a sampler divides among the ranks. Its own length includes the examples that it repeats as padding."""
+    if not isinstance(sampler, DistributedSampler) or sampler.num_replicas != rank_count():
+        raise ScriptError(
+            "Cannot count the examples of a loader that no DistributedSampler divides among the ranks. "
+            f"Pass the member's total as `{argument}=` to LightningCallback."
+        )
+    return sampler.dataset
 
 
 def _is_a(value: object, class_name: str) -> bool:

@@ -1,18 +1,27 @@
 """A rank's side of a script that uses `DistributedDataParallel`: the rendezvous, and the model inside the wrapper."""
 
+import atexit
 import os
+import time
 from collections.abc import Iterator
 from importlib import import_module
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from urllib.parse import parse_qsl, urlparse
 
 from torch import distributed, nn
 from torch.nn.parallel import DistributedDataParallel
 
 from node.learning.script.environment import WRAPPED_VARIABLE, ScriptError, in_job
-from node.learning.script.torchrun import NO_GROUP, STORE_VARIABLE
+from node.learning.script.torchrun import NO_GROUP, STORE_VARIABLE, rank_count, rank_variables
 
+T = TypeVar("T")
+
+EXIT_DELAY_S: Final = 0.2
+"""gloo's threads need the GIL to free the last collective's tensors, and abort the process if Python has shut down.
+
+`destroy_process_group` doesn't wait for them while a `DistributedDataParallel` still refers to the group.
+"""
 _groups: Final = count()
 
 
@@ -24,6 +33,21 @@ def meet_without_port() -> None:
     if STORE_VARIABLE in os.environ:
         # `register_rendezvous_handler` cannot replace a handler.
         import_module("torch.distributed.rendezvous")._rendezvous_handlers["env"] = _rendezvous
+
+
+def become_only_rank() -> None:
+    """Let a script that Lepton has started as one plain process form a group of one, without a port."""
+    if rank_count() == 1:
+        os.environ.update(rank_variables(0, 1))
+        meet_without_port()
+
+
+def gather_from_ranks(value: T) -> list[T]:
+    """Each rank's value. All ranks must call this at the same point."""
+    values = [value] * rank_count()
+    if len(values) > 1:
+        distributed.all_gather_object(values, value)
+    return values
 
 
 def has_process_group() -> bool:
@@ -41,7 +65,7 @@ def federated_module(model: nn.Module) -> nn.Module:
         # Jobs that were drafted without torchrun's variables keep their names.
         return model if in_job() else _unwrapped(model, DistributedDataParallel)
     size = distributed.get_world_size() if distributed.is_initialized() else 1
-    if size != int(os.environ["WORLD_SIZE"]):
+    if size != rank_count():
         raise ScriptError(NO_GROUP)
     return _unwrapped(model, DistributedDataParallel)
 
@@ -80,5 +104,6 @@ def _rendezvous(url: str, **_options: Any) -> Iterator[tuple[Any, int, int]]:
     if size == 1:
         yield distributed.HashStore(), rank, size  # type: ignore[attr-defined]
     else:
+        atexit.register(time.sleep, EXIT_DELAY_S)
         file = f"{os.environ[STORE_VARIABLE]}-{next(_groups)}"
         yield distributed.FileStore(file, size), rank, size  # type: ignore[attr-defined]

@@ -7,10 +7,12 @@ from typing import Any
 
 from node.learning.script.environment import ScriptError
 from node.learning.script.loop import Round
+from node.learning.script.process_group import gather_from_ranks
+from node.learning.script.torchrun import is_first_rank
 
 
 class RoundStepper:
-    """The round in progress, and its mean training loss."""
+    """The round in progress, and its mean training loss over all ranks."""
 
     def __init__(self, rounds: Iterator[Round], *, is_resumed: bool) -> None:
         self._rounds = rounds
@@ -30,8 +32,8 @@ class RoundStepper:
 
         Returns its index if the framework must seek to it: after a restart, or a skipped or repeated round.
         """
-        if self._round is not None and self._loss_count:
-            self._round.loss = float(self._loss_sum) / self._loss_count
+        if self._round is not None:
+            self._round.loss = self._mean_loss()
         self._loss_sum, self._loss_count = 0.0, 0.0
         self._round = next(self._rounds, None)
         if self._round is None:
@@ -49,6 +51,12 @@ class RoundStepper:
             "job. Remove the script's early stopping or time limit, and set `patience` in the job file instead."
         )
 
+    def _mean_loss(self) -> float | None:
+        sums, counts = zip(*gather_from_ranks((float(self._loss_sum), self._loss_count)), strict=True)
+        if not any(counts):
+            return None
+        return float(sum(sums) / sum(counts))
+
 
 def valid_metrics(metrics: Mapping[str, float], advice: str) -> dict[str, float]:
     """The metrics under names that a job accepts. `advice` says how to make the framework report some."""
@@ -63,5 +71,6 @@ def unknown_count(argument: str, callback: str) -> ScriptError:
 
 
 def note(message: str) -> None:
-    """Write a line to the job's log."""
-    print(f"lepton: {message}", file=sys.stderr, flush=True)
+    """Write a line to the job's log, once for all ranks."""
+    if is_first_rank():
+        print(f"lepton: {message}", file=sys.stderr, flush=True)

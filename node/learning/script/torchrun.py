@@ -12,6 +12,11 @@ OPTIONAL: Final = "optional"
 """With one rank, the script runs as under plain Python."""
 REQUIRED: Final = "required"
 """Even one rank gets torchrun's variables."""
+CALLBACK: Final = "callback"
+"""Like `OPTIONAL`, but the script may have been written for one process, so it falls back to one if its ranks fail.
+
+Release 0.7.0, whose callbacks refuse several ranks, starts one process for a value that it doesn't know.
+"""
 STORE_VARIABLE: Final = "LEPTON_RANKS_STORE"
 """The file through which the ranks find each other. It is set only for a script whose job has `SETTING`."""
 NO_GROUP: Final = "it has not called init_process_group for all ranks before lepton.rounds"
@@ -23,12 +28,15 @@ _MISSING_VARIABLE: Final = re.compile(
 )
 
 
+def uses_callback(sources: Iterable[str]) -> bool:
+    """Whether a script's code leaves its loop to Lightning or the Hugging Face `Trainer`."""
+    return any("LightningCallback" in code or "TrainerCallback" in code for code in sources)
+
+
 def uses_process_group(sources: Iterable[str]) -> bool:
     """Whether a script's code sets up `torch.distributed`, itself or through Accelerate, and trains in its own loop."""
     code = "\n".join(sources)
-    if "LightningCallback" in code or "TrainerCallback" in code:
-        return False
-    return _STARTS_GROUP.search(code) is not None
+    return not uses_callback([code]) and _STARTS_GROUP.search(code) is not None
 
 
 def is_missing_variable(reason: str) -> bool:
@@ -53,6 +61,14 @@ def rank_variables(index: int, size: int, store: str = "") -> dict[str, str]:
         "NCCL_SOCKET_IFNAME": _LOOPBACK,
         STORE_VARIABLE: store,
     }
+
+
+def rank_count() -> int:
+    """The number of ranks on which Lepton has started this script."""
+    if STORE_VARIABLE not in os.environ:
+        return 1
+    # Lightning deletes `WORLD_SIZE` after a run on one rank.
+    return int(os.environ.get("WORLD_SIZE", "1"))
 
 
 def is_first_rank() -> bool:

@@ -7,6 +7,8 @@ from functools import partial
 from typing import Any, Final
 
 import transformers
+from torch.nn.parallel import DistributedDataParallel
+from torch.utils.data import DistributedSampler
 
 from node.learning.script.batching import checked_steps
 from node.learning.script.ending import EndWith, checked_ending
@@ -17,6 +19,7 @@ from node.learning.script.schedule import ScheduleSnapshot
 from node.learning.script.stepper import RoundStepper, note, unknown_count, valid_metrics
 from node.learning.script.strays import Local
 from node.learning.script.tensors import Exclusion
+from node.learning.script.torchrun import rank_count
 from node.learning.script.versions import require_supported
 
 _TIMINGS: Final = ("runtime", "samples_per_second", "steps_per_second", "model_preparation_time")
@@ -27,6 +30,8 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
     """Federates a Hugging Face `Trainer`, with or without PEFT. Outside a job, it does nothing.
 
         trainer.add_callback(lepton.TrainerCallback(trainer))
+
+    A member with several `workers` runs the script on as many ranks. See docs/distributed-training.md.
 
     Args:
         trainer: The trainer, whose `evaluate` scores the global models.
@@ -64,6 +69,7 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         self._epoch_steps = 0
         self._default_rounds = 0
         self._steps_done = 0
+        self._averages_tokens = False
         self._seek_index: int | None = None
         self._origin: ScheduleSnapshot | None = None
         self._stepper: RoundStepper | None = None
@@ -83,6 +89,8 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         if not in_job():
             return
         trainer = self._trainer
+        if rank_count() > 1:
+            _check_ranks(trainer, has_local=bool(self._local))
         if self._origin is None and state.global_step == 0:
             self._origin = _snapshot(trainer.lr_scheduler)
         state.num_train_epochs = math.ceil(state.max_steps / self._epoch_steps)
@@ -173,6 +181,10 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         if self._stepper is not None:
             raise ScriptError("The script trains a second time, but a job has one run. Call `trainer.train()` once.")
         _adapt_arguments(self._trainer)
+        if rank_count() > 1 and args.average_tokens_across_devices:
+            # `_get_batch_samples` takes over.
+            args.average_tokens_across_devices = False
+            self._averages_tokens = True
         _, self._epoch_steps, *_, max_steps = original(args, loader, *rest)
         if self._is_by_epoch:
             if not transformers.trainer_utils.has_length(loader):
@@ -192,10 +204,16 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         return result
 
     def _get_batch_samples(self, original: Any, *arguments: Any, **keywords: Any) -> Any:
-        """Protect the final model if the job is over at the start: the trainer stops only after a step."""
+        """The batches of an optimizer step, and the number of tokens by which the model divides its loss."""
         if self._stepper is not None and self._stepper.is_finished:
+            # Protect the final model if the job is over at the start: the trainer stops only after a step.
             return [], None
-        return original(*arguments, **keywords)
+        batches, tokens = original(*arguments, **keywords)
+        if self._averages_tokens and tokens is not None:
+            # The trainer would divide by the ranks' total, and multiply the loss by their number. That inflates the
+            # loss and gradients of a model that ignores this count, such as a BERT classifier. The mean suits both.
+            tokens = self._trainer.accelerator.gather(tokens).sum() / rank_count()
+        return batches, tokens
 
     def _training_step(self, original: Any, *arguments: Any, **keywords: Any) -> Any:
         loss = original(*arguments, **keywords)
@@ -209,8 +227,13 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
 
 def _adapt_arguments(trainer: Any) -> None:
     args = trainer.args
-    if args.world_size > 1 or trainer.is_deepspeed_enabled or trainer.is_fsdp_enabled:
-        raise ScriptError("TrainerCallback trains in one process. Turn off DDP, FSDP and DeepSpeed.")
+    if trainer.is_deepspeed_enabled or trainer.is_fsdp_enabled:
+        raise ScriptError("TrainerCallback needs the whole model on each rank. Turn off FSDP and DeepSpeed.")
+    if args.world_size != rank_count():
+        raise ScriptError(
+            f"The trainer has a world size of {args.world_size}, but this member starts {rank_count()}. "
+            "Leave the ranks and their environment variables to Lepton."
+        )
     if args.auto_find_batch_size:
         raise ScriptError("`auto_find_batch_size` restarts training, which a job cannot do. Set a batch size instead.")
     if args.load_best_model_at_end:
@@ -219,6 +242,28 @@ def _adapt_arguments(trainer: Any) -> None:
         note("The job's metric replaces `metric_for_best_model`, because the members select the best model together.")
     # A round that starts from a checkpoint is a whole round too.
     args.ignore_data_skip = True
+
+
+def _check_ranks(trainer: Any, *, has_local: bool) -> None:
+    """Raise `ScriptError` for a script that would run on several ranks, but train something else than in one."""
+    # `torch.compile` may have wrapped the wrapper.
+    model = getattr(trainer.model_wrapped, "_orig_mod", trainer.model_wrapped)
+    if not isinstance(model, DistributedDataParallel):
+        raise ScriptError("The trainer has not wrapped its model in DistributedDataParallel.")
+    if not _is_sharded(trainer.callback_handler.train_dataloader):
+        raise ScriptError(
+            "Every rank would train on all examples. Pass the result of `get_train_dataloader` through "
+            "`self.accelerator.prepare`."
+        )
+    if has_local:
+        raise ScriptError("The ranks would not average the gradients of what `local` lists.")
+    if "opacus" in sys.modules:
+        raise ScriptError("The script uses Opacus, whose noise and sample rate are set for one process.")
+
+
+def _is_sharded(loader: Any) -> bool:
+    is_prepared = getattr(loader, "_is_accelerate_prepared", False)
+    return is_prepared or isinstance(getattr(loader, "sampler", None), DistributedSampler)
 
 
 def _snapshot(scheduler: Any) -> ScheduleSnapshot:

@@ -24,3 +24,16 @@ def start_job(monkeypatch, tmp_path):
 
     yield start
     channels.clear()
+
+
+@pytest.fixture
+def write_script(monkeypatch, tmp_path, pytestconfig):
+    """Fills a template's `{setup}` with lines. The script can import the tests' models."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(pytestconfig.rootpath))
+
+    def write(template, *setup):
+        (tmp_path / "train.py").write_text(template.format(setup="\n".join(setup)))
+        return tmp_path / "train.py"
+
+    return write

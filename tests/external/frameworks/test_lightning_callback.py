@@ -1,8 +1,10 @@
 """`LightningCallback` against Lightning's own run of the same module."""
 
 import itertools
+import os
 from importlib import import_module
 
+import psutil
 import pytest
 import torch
 from torch import nn
@@ -11,6 +13,9 @@ from torch.utils.data import DataLoader, IterableDataset, SubsetRandomSampler, T
 
 import lepton
 from node.learning.script.environment import ScriptError
+from node.learning.script.process import ScriptProcess
+from node.learning.script.torchrun import rank_variables
+from tests.external.frameworks import ranks
 from tests.external.frameworks.worker import ORDERS, assert_same, trainable
 from tests.tools.variants import in_release, sample
 
@@ -19,6 +24,25 @@ pytestmark = pytest.mark.filterwarnings("ignore")
 pl = import_module("lightning.pytorch")
 INPUTS = torch.randn(100, 4, generator=torch.Generator().manual_seed(0))
 TRAIN, VALIDATION = (TensorDataset(x, x.sum(1, keepdim=True)) for x in INPUTS.split([40, 60]))
+RANKS_SCRIPT = """
+import os, lepton, torch
+from tests.external.frameworks.test_lightning_callback import *
+
+class Recorder(pl.Callback):
+    def on_train_start(self, trainer, module):
+        self.states = [trainable(module)]
+
+    def on_train_batch_end(self, trainer, module, outputs, batch, index):
+        self.states += [trainable(module)] * (index % 2)
+
+module, recorder = new_module(on_train_epoch_end=lambda self: None), Recorder()
+loaders = DataLoader(TensorDataset(*TRAIN[:35]), 3, shuffle=True), DataLoader(VALIDATION, 16)
+options = dict(loaders=loaders, devices=int(os.environ.get("WORLD_SIZE", 1)))
+{setup}
+if module.trainer.is_global_zero:
+    torch.save(recorder.states, "states.pt")
+"""
+"""On two ranks, an epoch has three steps, and one example is repeated as padding."""
 
 
 def one_cycle(module, optimizer):
@@ -251,12 +275,42 @@ def test_an_unsupported_version_is_rejected_only_in_a_job(name, distribution, ve
         fit(new_module(package), lepton.LightningCallback(), package=package)
 
 
-def test_a_distributed_strategy_is_rejected(start_job):
-    module = new_module()
-    start_job([trainable(module)] * 5, [1])
+@pytest.mark.parametrize("name", ["lightning.pytorch", "pytorch_lightning"])
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"devices": 2}, "`devices=2`, but this member's number of ranks is 1.*WORLD_SIZE"),
+        ({"devices": 1, "strategy": "ddp_spawn"}, "would start its own processes"),
+    ],
+)
+def test_lightning_starts_no_ranks(name, options, message, start_job):
+    package = import_module(name)
+    start_job([trainable(new_module())] * 5, [1])
+    children = psutil.Process().children()
 
-    with pytest.raises(ScriptError, match="devices=1"):
-        lepton.LightningCallback().setup(pl.Trainer(accelerator="cpu", devices=2, max_epochs=4), module, "fit")
+    with pytest.raises(ScriptError, match=message):
+        fit(new_module(package), lepton.LightningCallback(), package=package, **options)
+
+    assert psutil.Process().children() == children
+
+
+def test_fsdp_is_rejected(start_job):
+    start_job([trainable(new_module())] * 5, [1])
+    trainer = pl.Trainer(callbacks=[lepton.LightningCallback()], max_epochs=4, accelerator="cpu", logger=False)
+    # Lightning itself refuses it without a GPU.
+    trainer._accelerator_connector.strategy = pl.strategies.FSDPStrategy()
+
+    with pytest.raises(ScriptError, match="does not support FSDPStrategy"):
+        trainer.callbacks[0].setup(trainer, new_module(), "fit")
+
+
+def test_one_device_is_rejected_on_several_ranks(start_job, monkeypatch):
+    start_job([trainable(new_module())] * 5, [1])
+    for name, value in rank_variables(0, 2).items():
+        monkeypatch.setenv(name, value)
+
+    with pytest.raises(ScriptError, match="`devices=1`, but this member's number of ranks is 2"):
+        fit(new_module(), lepton.LightningCallback(), devices=1)
 
 
 def test_validation_without_metrics_is_explained(start_job):
@@ -329,3 +383,49 @@ def test_steps_per_round_excludes_another_limit(start_job):
 
     with pytest.raises(ScriptError, match="both set the length of a round"):
         fit(new_module(), lepton.LightningCallback(steps_per_round=2), limit_train_batches=3)
+
+
+@pytest.mark.tier("release")
+@pytest.mark.timeout(600)
+def test_two_ranks_follow_torchrun(write_script):
+    script = write_script(RANKS_SCRIPT, "fit(module, recorder, lepton.LightningCallback(), **options)")
+    states = ranks.run_under_torchrun(script, 3)
+
+    with ranks.two_ranks(script) as group:
+        metrics = ranks.evaluate(group, states[0])
+        ranks.assert_trains(group, states, [1, 2, 1, 4])
+        ranks.finish(group, states[4])
+
+    x, y = VALIDATION.tensors
+    assert set(group.introduction.layout.parameters) == trainable(new_module()).keys()
+    assert (group.introduction.examples, group.introduction.validation_examples) == (35, 60)
+    assert metrics == {"val_loss": pytest.approx(nn.functional.mse_loss(new_module().layers(x), y).item())}
+
+
+@pytest.mark.tier("release")
+@pytest.mark.timeout(600)
+def test_two_ranks_follow_torchrun_in_rounds_of_steps_through_a_restart(write_script):
+    script = write_script(
+        RANKS_SCRIPT,
+        "optimizer = torch.optim.SGD(module.parameters(), 0.05, momentum=0.9)",
+        "module.configure_optimizers = lambda: ([optimizer], chained(module, optimizer)[:1])",
+        "fit(module, recorder, lepton.LightningCallback(steps_per_round=2, keep=[optimizer]), **options)",
+    )
+
+    ranks.assert_survives_a_restart(script, ranks.run_under_torchrun(script, 2))
+
+
+@pytest.mark.tier("release")
+@pytest.mark.timeout(600)
+def test_ddp_runs_in_a_single_process_on_loopback(write_script):
+    script = write_script(RANKS_SCRIPT, "fit(module, lepton.LightningCallback(), strategy='ddp', **options)")
+
+    process = ScriptProcess(script, [], "data", os.environ)
+    try:
+        connections = psutil.Process(process._process.pid).net_connections()
+    finally:
+        process.stop()
+
+    assert {one.laddr.ip for one in connections} <= {"127.0.0.1"}
+    assert set(process.introduction.layout.parameters) == trainable(new_module()).keys()
+    assert process.introduction.examples == 35

@@ -8,6 +8,7 @@ from torch.utils.data import IterableDataset
 
 import lepton
 from node.learning.script.environment import ScriptError
+from tests.external.frameworks import ranks
 from tests.external.frameworks.worker import ORDERS, assert_same, trainable
 from tests.tools.variants import in_release, sample
 
@@ -16,9 +17,24 @@ pytestmark = pytest.mark.filterwarnings("ignore")
 TOKENS = torch.randint(16, (32, 4), generator=torch.Generator().manual_seed(0))
 ROWS = [{"input_ids": tokens, "labels": int(tokens[0] > 7)} for tokens in TOKENS]
 TRAIN, VALIDATION = ROWS[:20], ROWS[20:]
+TEXTS = [{"input_ids": tokens, "labels": tokens.masked_fill(tokens > 11, -100)} for tokens in TOKENS]
+"""Their numbers of labels differ."""
 EPOCH_STEPS = 3
 LOG_PRECISION = 1e-4 if transformers.__version__.startswith("4.") else None
 """Transformers 4 rounds the losses that it logs."""
+
+RANKS_SCRIPT = """
+import torch, transformers, lepton
+from node.learning.script.environment import in_job
+from tests.external.frameworks.test_trainer_callback import *
+options = dict(train=ROWS[:23], per_device_train_batch_size=2, per_device_eval_batch_size=3)
+{setup}
+trainer.train()
+if trainer.is_world_process_zero():
+    torch.save(trainer.recorder.states, "states.pt")
+    torch.save(round_losses(trainer, EPOCH_STEPS), "losses.pt")
+"""
+"""On two ranks, an epoch has `EPOCH_STEPS` steps, and one example is repeated as padding."""
 
 
 class Recorder(transformers.TrainerCallback):
@@ -48,12 +64,22 @@ class OrderedTrainer(transformers.Trainer):
         return torch.utils.data.SequentialSampler(self.train_dataset)
 
 
-def new_trainer(kind=OrderedTrainer, dropout=0.0, train=TRAIN, validation=VALIDATION, **options):
-    torch.manual_seed(0)
+def new_classifier(dropout):
     sizes = {"vocab_size": 16, "dim": 8, "hidden_dim": 8, "n_layers": 1, "n_heads": 1, "initializer_range": 0.5}
     config = transformers.DistilBertConfig(**sizes, dropout=dropout, attention_dropout=0.0, seq_classif_dropout=0.0)
     lora = peft.LoraConfig(task_type="SEQ_CLS", r=2, target_modules=["q_lin", "v_lin"])
-    model = peft.get_peft_model(transformers.DistilBertForSequenceClassification(config), lora)
+    return peft.get_peft_model(transformers.DistilBertForSequenceClassification(config), lora)
+
+
+def new_language_model(dropout):
+    sizes = {"vocab_size": 16, "hidden_size": 8, "intermediate_size": 8, "num_hidden_layers": 1}
+    config = transformers.LlamaConfig(**sizes, num_attention_heads=1, attention_dropout=dropout)
+    return peft.get_peft_model(transformers.LlamaForCausalLM(config), peft.LoraConfig(task_type="CAUSAL_LM", r=2))
+
+
+def new_trainer(kind=OrderedTrainer, dropout=0.0, train=TRAIN, validation=VALIDATION, build=new_classifier, **options):
+    torch.manual_seed(0)
+    model = build(dropout)
     defaults = {"num_train_epochs": 4, "per_device_train_batch_size": 4, "gradient_accumulation_steps": 2}
     defaults |= {"optim": "sgd", "learning_rate": 0.1, "warmup_steps": 2, "save_strategy": "no", "logging_steps": 1}
     args = transformers.TrainingArguments("out", use_cpu=True, disable_tqdm=True, report_to=[], **defaults | options)
@@ -236,3 +262,60 @@ def test_a_second_run_is_rejected(start_job):
 
     with pytest.raises(ScriptError, match="second time"):
         train(trainer)
+
+
+@pytest.mark.tier("release")
+@pytest.mark.timeout(600)
+def test_two_ranks_follow_torchrun(write_script):
+    # Under torchrun, the default of this argument multiplies a DistilBERT's loss by the number of ranks.
+    setup = "trainer = federated(new_trainer(transformers.Trainer, average_tokens_across_devices=in_job(), **options))"
+    script = write_script(RANKS_SCRIPT, setup)
+    states = ranks.run_under_torchrun(script, EPOCH_STEPS)
+    logged = torch.load("losses.pt")
+
+    with ranks.two_ranks(script) as group:
+        metrics = ranks.evaluate(group, states[0])
+        losses, _ = ranks.assert_trains(group, states, [1, 2, 3, 4])
+        ranks.finish(group, states[4])
+
+    alone = new_trainer()
+    assert set(group.introduction.layout.parameters) == trainable(alone.model).keys()
+    assert (group.introduction.examples, group.introduction.validation_examples) == (23, 12)
+    assert metrics == {"loss": pytest.approx(alone.evaluate()["eval_loss"])}
+    assert losses == pytest.approx(logged, abs=1e-4)
+
+
+@pytest.mark.tier("release")
+@pytest.mark.timeout(600)
+def test_a_language_model_on_two_ranks_follows_torchrun_in_rounds_of_steps_through_a_restart(write_script):
+    script = write_script(
+        RANKS_SCRIPT,
+        "options |= dict(build=new_language_model, train=TEXTS[:23], validation=None, optim='adamw_torch')",
+        "trainer = new_trainer(num_train_epochs=8, average_tokens_across_devices=True, **options)",
+        "federated(trainer, steps_per_round=6, keep=[trainer.create_optimizer()])",
+    )
+
+    ranks.assert_survives_a_restart(script, ranks.run_under_torchrun(script, 6))
+
+
+@pytest.mark.tier("release")
+@pytest.mark.timeout(600)
+def test_ranks_reject_a_loader_that_is_not_sharded(write_script):
+    script = write_script(
+        RANKS_SCRIPT,
+        "trainer = federated(new_trainer(**options))",
+        "trainer.get_train_dataloader = lambda: torch.utils.data.DataLoader(TRAIN, 4)",
+    )
+
+    with pytest.raises(ScriptError, match="Every rank would train on all examples"), ranks.two_ranks(script):
+        pass
+
+
+@pytest.mark.parametrize("flag", ["is_fsdp_enabled", in_release("is_deepspeed_enabled")])
+def test_a_sharded_model_is_rejected(flag, start_job):
+    trainer = new_trainer()
+    start_job([trainable(trainer.model)] * 5, [1])
+    setattr(federated(trainer), flag, True)
+
+    with pytest.raises(ScriptError, match="Turn off FSDP and DeepSpeed"):
+        trainer.set_initial_training_values(trainer.args, trainer.get_train_dataloader())
