@@ -98,6 +98,7 @@ async def test_excluded_layers_stay_at_their_member_through_a_restart_and_a_cont
         }
         for org, one in clients.items():
             await one.models.export(f"{job.id}/2", tmp_path / f"{org}.pt")
+        await client.models.export(f"{job.id}/2", tmp_path / "trained.pt", trained_only=True)
         result = (await client.jobs.get(job.id))["model_round"]
         copy = tmp_path / "copy.safetensors"
         copy.write_bytes((await client.models.show(job.id)).path.read_bytes())
@@ -119,6 +120,7 @@ async def test_excluded_layers_stay_at_their_member_through_a_restart_and_a_cont
         torch.testing.assert_close(torch.load(tmp_path / f"{org}.pt"), dict(state["before-2"]), rtol=0, atol=0)
     assert not torch.equal(states["m1"]["final"]["head.weight"], states["m2"]["final"]["head.weight"])
     assert torch.load(tmp_path / "shared.pt").keys() == states["m1"]["final"].keys() - set(local)
+    torch.testing.assert_close(torch.load(tmp_path / "trained.pt"), torch.load(tmp_path / "m1.pt"), rtol=0, atol=0)
     assert any("the export lacks" in line for line in said)
     assert "starting at round 3, because the script was (re)started" in log
     torch.testing.assert_close(resumed, states["m2"].get(f"before-{result}", states["m2"]["final"]), rtol=0, atol=0)

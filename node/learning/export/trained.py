@@ -35,8 +35,8 @@ def peft_files(file: Buffer, local: bytes | None, note: Callable[[str], None]) -
     source = _script_source(file)
     if source is None or (adapter := Adapter.in_source(source)) is None:
         raise LearnerError(
-            "The job records no PEFT adapter. That needs a training script whose model has exactly one adapter, and "
-            f"that was drafted with Lepton 0.8.0 or later. {_INSTEAD}"
+            "The job records no PEFT adapter. That needs a training script with a PeftModel that has one adapter, "
+            f"drafted with Lepton 0.8.0 or later. {_INSTEAD}"
         )
     layout = Layout.in_source(source)
     saved = set(adapter.tensors.values())

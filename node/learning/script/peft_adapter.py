@@ -20,7 +20,6 @@ ADAPTER_FILE: Final = "adapter.json"
 """Its place in the program's folder. Earlier releases ignore it."""
 CONFIG_FILE: Final = "adapter_config.json"
 WEIGHTS_FILE: Final = "adapter_model.safetensors"
-_PEFT_PREFIX: Final = "base_model.model."
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,30 +45,30 @@ class Adapter:
 
     @staticmethod
     def of(model: Any, tensors: Mapping[str, Any]) -> "Adapter | None":
-        """The only adapter of a script's model, if it has exactly one. `tensors` are the model's, by name."""
+        """The adapter of the `PeftModel` in a script's model, if there is one. `tensors` are the model's own."""
         if (peft := sys.modules.get("peft")) is None:
             return None
         wrappers = [layer for layer in model.modules() if isinstance(layer, peft.PeftModel)]
-        # The `add_adapter` of Transformers changes a model without wrapping it.
-        owners = wrappers or [layer for layer in model.modules() if vars(layer).get("_hf_peft_config_loaded")]
-        if len(owners) != 1 or len(owners[0].peft_config) != 1:
+        if len(wrappers) != 1 or len(wrappers[0].peft_config) != 1:
             return None
-        ((adapter, config),) = owners[0].peft_config.items()
-        # An embedding that is trained is saved anyway, and "auto" would try to download the base model's config.
-        has_embeddings = any(value.requires_grad for value in _embedding_weights(owners[0]))
-        saved = peft.get_peft_model_state_dict(owners[0], adapter_name=adapter, save_embedding_layers=has_embeddings)
+        (wrapper,) = wrappers
+        ((adapter, config),) = wrapper.peft_config.items()
+        # The default would try to download the base model's config, to see whether the embeddings were resized.
+        trains_embeddings = _trains_embeddings(wrapper)
+        saved = peft.get_peft_model_state_dict(wrapper, adapter_name=adapter, save_embedding_layers=trains_embeddings)
         names: dict[int, str] = {}
         for name, value in tensors.items():
             names.setdefault(value.data_ptr(), name)
-        prefix = "" if wrappers else _PEFT_PREFIX
-        return Adapter(_as_saved(config), {prefix + key: names.get(value.data_ptr()) for key, value in saved.items()})
+        return Adapter(_as_saved(config), {key: names.get(value.data_ptr()) for key, value in saved.items()})
 
 
-def _embedding_weights(model: Any) -> list[Any]:
-    if not hasattr(model, "get_input_embeddings"):
-        return []
-    weights = [vars(layer)["_parameters"].get("weight") for layer in (model.get_input_embeddings(),) if layer]
-    return [weight for weight in weights if weight is not None]
+def _trains_embeddings(model: Any) -> bool:
+    """Whether the input embeddings are trained directly, and not through an adapter's wrapper."""
+    try:
+        layer = model.get_input_embeddings()
+    except (AttributeError, NotImplementedError):
+        return False
+    return layer is not None and any(value.requires_grad for value in layer.parameters(recurse=False))
 
 
 def _as_saved(config: Any) -> dict[str, Any]:

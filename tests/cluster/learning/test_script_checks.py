@@ -29,6 +29,7 @@ print("started")
 x = 5 + torch.randn(64, 1)
 model = nn.Sequential(nn.BatchNorm1d(1), nn.Linear(1, 1))
 model.register_buffer("steps", torch.tensor(0))
+model.wide = nn.Parameter(torch.ones(64))
 average, optimizer = copy.deepcopy(model), DualAveraging(model.parameters(), {})
 
 def evaluate():
@@ -37,7 +38,7 @@ def evaluate():
 for epoch in lepton.rounds(model, examples=64, evaluate=evaluate, validation_examples=64, default=2):
     model[0].running_var.fill_(1e-3)
     optimizer.zero_grad()
-    (model(x) - x).square().mean().backward()
+    ((model(x) - x).square().mean() + model.wide @ torch.randn(64)).backward()
     optimizer.step()
     average[1].bias.data.lerp_(model[1].bias.data, 0.5)
     model.steps += 1
@@ -107,6 +108,35 @@ for epoch in lepton.rounds(model, examples=64, evaluate=evaluate, validation_exa
     for value in model.parameters():
         value.data -= 1
 """
+RELOADING = """\
+import copy
+import torch
+import lepton
+
+open(lepton.data_path()).close()
+x = torch.randn(64, 8)
+model = torch.nn.Linear(8, 8)
+optimizer = torch.optim.SGD(model.parameters(), 0.5)
+best = (float("inf"), None)
+for epoch in lepton.rounds(model, examples=64, default=20):
+    optimizer.zero_grad()
+    (model(x) - x).square().mean().backward()
+    optimizer.step()
+    if (loss := (model(x) - x).square().mean().item()) < best[0]:
+        best = (loss, copy.deepcopy(model.state_dict()))
+    model.load_state_dict(best[1])
+"""
+CUSTOMERS = """\
+import torch
+import lepton
+
+site = int(open(lepton.data_path()).read())
+model = torch.nn.ModuleDict({"customers": torch.nn.Embedding(100, 4), "products": torch.nn.Embedding(30, 4)})
+optimizer = torch.optim.AdamW(model.parameters())
+for epoch in lepton.rounds(model, examples=64):
+    (model.customers(torch.arange(20) + 15 * site) @ model.products.weight.T).square().mean().backward()
+    optimizer.step()
+"""
 
 
 def run(folder, *arguments):
@@ -126,7 +156,7 @@ def write(folder, script, sites=1):
 def assert_names_each_flaw(notes):
     for flaw in (
         "would not have the trained values of `0.running_mean`",
-        "the optimizer DualAveraging moves `0.weight`, `0.bias`, `1.weight`",
+        "Probably the optimizer DualAveraging keeps a copy",
         "The file lacks `steps`, `average.1.bias`.",
     ):
         assert [note for note in notes if flaw in note and "WARNING" in note], notes
@@ -153,6 +183,30 @@ def test_job_check_names_each_flaw(tmp_path):
     result = run(tmp_path, "job", "check", "job.toml", "--data=./0", "--json")
 
     assert_names_each_flaw(json.loads(result.stdout)["notes"])
+
+
+@pytest.mark.tier("release")
+def test_job_check_finds_reloaded_best_weights_although_one_member_always_improves(tmp_path):
+    write(tmp_path, RELOADING)
+    run(tmp_path, "job", "new", "--script=train.py", "--data=./0")
+
+    notes = json.loads(run(tmp_path, "job", "check", "job.toml", "--data=./0", "--json").stdout)["notes"]
+
+    assert ["sets `weight`, `bias` back" in note for note in notes if "WARNING" in note] == [True]
+
+
+@pytest.mark.tier("release")
+def test_rows_that_one_member_changes_are_counted(tmp_path):
+    data = write(tmp_path, CUSTOMERS, sites=2)
+    run(tmp_path, "job", "new", "--script=train.py", "--data=./0")
+
+    checked = json.loads(run(tmp_path, "job", "check", "job.toml", "--data=./0", "--json").stdout)["notes"]
+    simulated = json.loads(run(tmp_path, "simulate", "job.toml", *data, "--json").stdout)["notes"]
+
+    (own,) = [note for note in checked if "WARNING" in note]
+    (together,) = [note for note in simulated if "WARNING" in note]
+    assert "only 20 of the 100 rows of customers.weight, so" in own
+    assert "in round 1, 30 of the 35 trained rows of customers.weight were changed" in together
 
 
 @pytest.mark.tier("release")

@@ -92,6 +92,17 @@ def test_a_reproducible_program_is_said_to_lose_the_protection_of_its_own_noise(
     assert "reproducible" not in summary(recipe=reproducible | PRIVATE, cost=cost_of(4.0, 1e-5))
 
 
+def test_embedding_tables_are_named_as_text_unless_the_job_is_private():
+    config = {"initial_arrays": "a", "script": "train.py", "tables": ["users.weight", "{0}\x1b[2J"]}
+    recipe = {"model": {"kind": "program", "source": "source", "config": config}}
+
+    plain = summary(SECURE, recipe=recipe)
+    private = summary(SECURE, recipe=recipe | PRIVATE, cost=cost_of(4.0, 1e-5))
+
+    assert "tables: users.weight, {0}\\x1b[2J. A row that only one member changes" in plain["tables"]
+    assert "tables" not in private
+
+
 def test_a_secure_job_names_the_coalition_that_breaks_it():
     assert "at least 5 updates, unless 4 participants collude" in summary(SECURE, count=7, minimum=5)["secure"]
 

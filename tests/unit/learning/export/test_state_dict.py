@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 import torch
 
-from node.api import Member
+from node.api import InvalidArgument, Member
 from node.base.ml.ports import LearnerError
 from node.learning.evaluation import outputs
 from node.learning.evaluation.baseline import train_baseline
@@ -46,6 +46,7 @@ async def test_the_exported_state_dict_reproduces_the_predictions(tmp_path, monk
     await member.programs.allow(write(tmp_path / "program.py", SOURCE))
 
     await member.models.export(file, tmp_path / "model.pt")
+    await member.models.export(file, tmp_path / "trained.pt", trained_only=True)
     predictions = await member.models.predict(file, "scans")
     predictions.write("scans", tmp_path / "maps.npz")
 
@@ -57,6 +58,24 @@ async def test_the_exported_state_dict_reproduces_the_predictions(tmp_path, monk
     with np.load(tmp_path / "maps.npz") as arrays:
         np.testing.assert_allclose([arrays[f"{index}_map"] for index in range(12)], expected, atol=1e-6)
     assert json.loads(outputs.as_json(predictions.answers))[3]["name"] == "scan 3"
+    trained = torch.load(tmp_path / "trained.pt")
+    assert sorted(trained) == ["1.bias", "1.running_mean", "1.running_var", "1.weight", "2.bias", "2.weight"]
+    torch.testing.assert_close(trained, {name: model.state_dict()[name] for name in trained}, rtol=0, atol=0)
+    with pytest.raises(LearnerError, match="records no PEFT adapter"):
+        await member.models.export(file, tmp_path / "adapter", peft=True)
+
+
+@pytest.mark.parametrize(
+    ("out", "options", "message"),
+    [
+        ("model.onnx", {"trained_only": True}, "needs a .pt"),
+        ("adapter.safetensors", {"peft": True}, "writes a folder"),
+        ("adapter", {"peft": True, "trained_only": True}, "leave out --trained-only"),
+    ],
+)
+async def test_export_rejects_options_that_do_not_fit(out, options, message, tmp_path):
+    with pytest.raises(InvalidArgument, match=message):
+        await Member(tmp_path).models.export(tmp_path / "model.safetensors", tmp_path / out, **options)
 
 
 def write(path, text):

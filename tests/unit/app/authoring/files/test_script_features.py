@@ -1,8 +1,8 @@
-"""A proposal warns about a script that members with 0.4.0 cannot run."""
+"""A proposal finds a script that lacks the job's metric, or that members with earlier releases cannot run."""
 
 import pytest
 
-from node.app.authoring.files.script_features import compatibility_note
+from node.app.authoring.files.script_features import compatibility_note, require_selection_metric
 from node.base.sandbox.bundle import SINGLE_FILE, pack
 from node.learning.spec.job import JobSpec
 
@@ -65,3 +65,22 @@ def test_end_with_is_named_before_protocol_5():
 def test_what_needs_release_0_6_is_named_before_protocol_5(line, config, named):
     assert f"0.6.0 or later can run this script, because it uses {named}." in note(line, 4, **config)
     assert note(line, 5, **config) == note("", 4, torchrun="optional") == ""
+
+
+def selecting(metric, returned):
+    config = {"initial_arrays": "a", "script": "train.py", "script_metrics": returned}
+    recipe = {"model": {"kind": "program", "source": "source", "config": config}, "held_out": True}
+    if metric is not None:
+        recipe["metric"] = {"name": metric, "direction": "maximize"}
+    return JobSpec.from_json(recipe)
+
+
+@pytest.mark.parametrize(("metric", "returned"), [(None, ["val_loss"]), ("hit@10", ["hit@10"]), ("any", [])])
+def test_metric_that_the_script_returns_is_accepted(metric, returned):
+    assert require_selection_metric(selecting(metric, returned)) is None
+
+
+@pytest.mark.parametrize("metric", [None, "hit@5"])
+def test_metric_that_the_script_lacks_is_rejected_before_the_proposal(metric):
+    with pytest.raises(ValueError, match=f"by `{metric or 'loss'}`, but .* returned only hit@10, ndcg"):
+        require_selection_metric(selecting(metric, ["hit@10", "ndcg"]))
