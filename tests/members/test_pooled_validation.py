@@ -90,6 +90,15 @@ def test_a_simulation_selects_like_a_plain_loop(sites, tmp_path):
     torch.testing.assert_close(torch.load(tmp_path / "outputs/m3/final.pt"), weights, rtol=0, atol=1e-4)
 
 
+@pytest.mark.tier("release")
+def test_a_script_that_ends_with_another_model_than_the_result_is_warned(sites, tmp_path, capfd):
+    (tmp_path / "train.py").write_text(SCRIPT.replace('end_with="best"', 'end_with="last"'))
+
+    result = lepton.simulate("train.py", data=[f"{site}.pt" for site in SITES])
+
+    assert f"warning: the job's result is round {result.best.round}'s model" in "".join(capfd.readouterr())
+
+
 @pytest.mark.usefixtures("forked_programs")
 async def test_a_job_selects_like_a_plain_loop_and_only_participants_see_the_scores(sites, tmp_path, capsys):
     (best, weights, losses), file = plain_loop(sites.values()), tmp_path / "job.toml"

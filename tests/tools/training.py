@@ -200,7 +200,13 @@ class FakeLearner:
         raise AssertionError("only a training script finishes")
 
     async def finish(
-        self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: bytes
+        self,
+        job: Digest,
+        preprocessing: bytes,
+        data: Path,
+        training_round: int,
+        parameters: bytes,
+        best_round: int | None,
     ) -> None:
         raise AssertionError("only a training script finishes")
 

@@ -189,9 +189,18 @@ class Learner(Protocol):
         ...
 
     async def finish(
-        self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: Buffer
+        self,
+        job: Digest,
+        preprocessing: bytes,
+        data: Path,
+        training_round: int,
+        parameters: Buffer,
+        best_round: int | None,
     ) -> None:
-        """End a training script's loop with this round's model, and wait until the script exits."""
+        """End a training script's loop with this round's model, and wait until the script exits.
+
+        `best_round` is the round of the job's result, if that is another model.
+        """
         ...
 
     def queued_as(self, job: Digest) -> str | None:

@@ -238,8 +238,10 @@ class Backend(ABC, Generic[Data]):
         """This member's value of a script's next sum, after `read`. See `Learner.summand`."""
         raise LearnerError("Only a training script has sums.")
 
-    def finish(self, recipe: Recipe, final: Model | None, *, checks: bool = False) -> list[str]:
-        """End a job with its final model, or a dry run with None.
+    def finish(
+        self, recipe: Recipe, final: Model | None, *, checks: bool = False, best_round: int | None = None
+    ) -> list[str]:
+        """End a job with its final model, or a dry run with None. See `Learner.finish` for `best_round`.
 
         With `checks`, returns warnings if the model file alone does not give the model's score.
         """

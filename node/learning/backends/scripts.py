@@ -97,9 +97,12 @@ class ScriptBackend(NetworkBackend):
     def ends_with_best(self) -> bool:
         return site.end_with == "best"
 
-    def finish(self, recipe: Recipe, final: Model | None, *, checks: bool = False) -> list[str]:
+    def finish(
+        self, recipe: Recipe, final: Model | None, *, checks: bool = False, best_round: int | None = None
+    ) -> list[str]:
         """End the script's loop, and wait for the rest of the script."""
         script, warnings = variables_of(recipe)["script"], []
+        site.best_round = best_round
         try:
             if checks:
                 warnings = script.finish_and_check(final and load(*final), recipe.selected_metric)

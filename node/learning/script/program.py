@@ -2,11 +2,12 @@
 
 import os
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, TypeVar
 
 import safetensors.torch
 import torch
@@ -45,6 +46,7 @@ from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE, S
 from node.learning.training.scores import NoScores, Score
 from node.learning.training.tensor_views import gather_tensors, view_tensors
 
+T = TypeVar("T")
 Config = Mapping[str, Any]
 Launch = tuple[Path, list[str], str, dict[str, str]]
 """A script, its arguments, its data and its environment."""
@@ -71,6 +73,8 @@ class Site:
     """The round of the model that training starts from. None outside a round."""
     end_with: str = "last"
     """What the script passed to `lepton.rounds`."""
+    best_round: int | None = None
+    """The round of the job's result, once the job has ended with a later round."""
     keeps_modules: bool = False
     """Whether its `keep` lists a module."""
     is_private: bool = False
@@ -83,6 +87,8 @@ class Site:
     ranks: int = 1
     why_one_rank: str | None = None
     """Why the script doesn't use the member's `workers`."""
+    falls_back: bool = False
+    """Whether one process takes over if the ranks fail."""
     process: ScriptProcess | ScriptRanks | None = field(default=None, repr=False)
     is_restored: bool = False
     """Whether the running script has had its chance to get `kept`."""
@@ -138,7 +144,7 @@ class ScriptProgram:
         _choose_ranks(config)
         site.launch = (self._folder / config["script"], list(arguments), path, environment)
         try:
-            facts = self._process().introduction
+            facts = _with_fallback(self._process).introduction
         except ScriptError:
             if EVALUATION_VARIABLE not in os.environ or not site.sums.lacks_totals:
                 raise
@@ -213,13 +219,17 @@ class ScriptProgram:
 
     def finish(self, model: StandIn | None) -> None:
         """End the script's loop with this model, or else the last one, and wait for the rest of the script."""
-        self._call({"do": "finish"}, model)
+        _with_fallback(partial(self._finish, model))
+
+    def _finish(self, model: StandIn | None) -> None:
+        self._call({"do": "finish", "best_round": site.best_round}, model)
         assert site.process is not None, "it has just replied"
         site.process.wait()
 
     def finish_and_check(self, model: StandIn | None, metric: str | None) -> list[str]:
         """Like `finish`. Then test the script in a new process. Two at once might not fit in memory."""
-        trained = Scored.of(*self._call({"do": "finish", "describes_state": True}, model))
+        request = {"do": "finish", "best_round": site.best_round, "describes_state": True}
+        trained = Scored.of(*self._call(request, model))
         assert site.process is not None, "it has just replied"
         site.process.wait()
         # With several members, their updates have already shown whether the script keeps the global model.
@@ -306,6 +316,9 @@ class ScriptProgram:
         return [note]
 
     def _call(self, request: Config, model: StandIn | None) -> tuple[dict[str, Any], list[bytes]]:
+        return _with_fallback(partial(self._call_once, request, model))
+
+    def _call_once(self, request: Config, model: StandIn | None) -> tuple[dict[str, Any], list[bytes]]:
         if model is not None:
             site.state = model.state_dict()
         facts = {"secret_seeds": is_seeded_secretly(), "is_private": site.is_private, "first_round": site.first_round}
@@ -359,14 +372,32 @@ def _choose_ranks(config: Config) -> None:
     workers = int(os.environ.get(WORKERS_VARIABLE, "1"))
     if site.is_private:
         site.why_one_rank = "a private job adds its noise once in each step"
-    elif config.get(torchrun.SETTING) in (torchrun.OPTIONAL, torchrun.REQUIRED):
+    elif config.get(torchrun.SETTING) in (torchrun.OPTIONAL, torchrun.REQUIRED, torchrun.CALLBACK):
         site.why_one_rank = why_no_ranks(workers) if workers > 1 else None
     else:
         site.why_one_rank = (
-            "its draft found no call of init_process_group or Accelerator() in a script with its own loop. For several "
-            "ranks, the proposer must add one and draft the job again"
+            "its draft does not mark the script for several ranks. The proposer must draft the job again, from a "
+            "script that uses init_process_group, Accelerator(), LightningCallback or TrainerCallback"
         )
     site.ranks = workers if site.why_one_rank is None else 1
+    site.falls_back = config.get(torchrun.SETTING) == torchrun.CALLBACK
+
+
+def _with_fallback(action: Callable[[], T]) -> T:
+    try:
+        return action()
+    except ScriptError as error:
+        if site.ranks == 1 or not site.falls_back:
+            raise
+        _use_one_process(f"its ranks failed: {error}")
+    return action()
+
+
+def _use_one_process(reason: str) -> None:
+    stop()
+    site.ranks = 1
+    site.why_one_rank = reason
+    print(f"lepton: the script is started again in one process, because {reason}")
 
 
 def _start(launch: Launch) -> ScriptProcess | ScriptRanks:
@@ -384,9 +415,7 @@ def _start_ranks(launch: Launch) -> ScriptRanks | None:
     try:
         return ScriptRanks(site.ranks, script, arguments, data, environment)
     except NoProcessGroup as error:
-        site.ranks = 1
-        site.why_one_rank = str(error)
-        print(f"lepton: the script is started again in one process, because {error}")
+        _use_one_process(str(error))
         return None
 
 

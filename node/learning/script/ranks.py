@@ -19,6 +19,7 @@ import safetensors
 from node.base.buffers.views import Gathered
 from node.learning.script.environment import ScriptError
 from node.learning.script.process import ScriptProcess, metrics_in
+from node.learning.script.shards import parameter_of
 from node.learning.script.torchrun import NO_GROUP, rank_variables
 
 T = TypeVar("T")
@@ -146,13 +147,14 @@ class ScriptRanks:
         """Warn and return False if the ranks' parameters differ. DDP keeps them identical, but not buffers."""
         first, *others = (parts[0] for _, parts in replies)
         expected = _tensors_in(first)
-        names = [name for name in self.introduction.layout.parameters if name in expected]
+        names = [name for name in sorted(expected) if parameter_of(name) in self.introduction.layout.parameters]
         for other in others:
             tensors = _tensors_in(other)
             if differing := [name for name in names if tensors[name] != expected[name]]:
                 self._warn(
-                    f"the ranks ended the round with different values of `{differing[0]}`, and only rank 0's are "
-                    "sent. Wrap every trained module in DistributedDataParallel, and call the wrapper in training."
+                    f"the ranks ended the round with different values of `{parameter_of(differing[0])}`, and only "
+                    "rank 0's are sent. Wrap every trained module in DistributedDataParallel, and call the wrapper in "
+                    "training."
                 )
                 return False
         return True

@@ -230,8 +230,8 @@ def _residual(vector: torch.Tensor, directions: list[torch.Tensor]) -> torch.Ten
     """What a regression on these directions leaves of the vector."""
     columns = torch.stack(directions, dim=1).nan_to_num(0, 0, 0)
     columns = (columns / columns.norm(dim=0)).nan_to_num(0, 0, 0)
-    inverse: torch.Tensor = torch.linalg.pinv(columns, rtol=1e-6)
-    return vector - columns @ (inverse @ vector)
+    explained: torch.Tensor = columns @ (torch.linalg.pinv(columns, rtol=1e-6) @ vector)
+    return vector - explained
 
 
 def shift(parameters: Mapping[str, torch.Tensor]) -> None:

@@ -32,6 +32,11 @@ LATEST_MODEL: Final = "the latest model"
 _ENDINGS: Final = {
     "last": "the script continues with the last round's model; `lepton model export` gives the job's result",
     "best": "the script continues with the job's result",
+    "last, not best": (
+        "warning: the job's result is round {best_round}'s model, but the script continues with the last round's, so "
+        'what it now saves or tests is not the result. Pass end_with="best" to lepton.rounds or the callback, or run '
+        "`lepton model export`."
+    ),
 }
 
 
@@ -152,7 +157,7 @@ class Session:
                     self._tensors.load(*parts)
                     reply({"kind": "done"}, [self._tensors.state_dict(with_excluded=bool(parts[1]))])
                 case "finish":
-                    _log(_ENDINGS[facts.get("end_with", "last")])
+                    _log(_ending_note(facts.get("end_with", "last"), request.get("best_round")))
                     if ends_with_best and self._kept.modules:
                         self._warn(MODULES_OF_LAST_ROUND)
                     if self._last_round is None:
@@ -255,6 +260,13 @@ class Session:
         if warning not in self._warnings:
             self._warnings.append(warning)
             _log(warning)
+
+
+def _ending_note(end_with: str, best_round: int | None) -> str:
+    """`best_round` is given if the job's result is not the model that the script continues with."""
+    if best_round is None:
+        return _ENDINGS[end_with]
+    return _ENDINGS["last, not best"].format(best_round=best_round)
 
 
 def _as_reply(measurement: Measurement) -> dict[str, Any]:

@@ -3,6 +3,7 @@
 A shard has whole rows of parameters. Each piece is named after its parameter and its rows, such as `head.weight[0:10]`.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -11,6 +12,7 @@ import torch
 from node.learning.script.layout import Layout
 
 SHARD_BYTES: Final = 32 << 20
+_ROWS: Final = re.compile(r"\[(\d+):(\d+)\]$")
 
 Tensors = dict[str, torch.Tensor]
 
@@ -35,15 +37,14 @@ def split_state(state: Mapping[str, torch.Tensor], layout: Layout) -> tuple[list
 
 
 def parameter_of(piece: str) -> str:
-    """The name of the parameter that a piece belongs to."""
-    return piece.rpartition("[")[0]
+    """The name of the parameter that a piece belongs to. A whole tensor's name is returned as it is."""
+    return _ROWS.sub("", piece)
 
 
 def rows_of(piece: str, tensors: Mapping[str, torch.Tensor]) -> torch.Tensor:
     """A view of a piece."""
-    name, _, rows = piece.removesuffix("]").rpartition("[")
-    start, stop = map(int, rows.split(":"))
-    return tensors[name].detach()[start:stop]
+    ((start, stop),) = _ROWS.findall(piece)
+    return tensors[parameter_of(piece)].detach()[int(start) : int(stop)]
 
 
 def _pieces(name: str, value: torch.Tensor) -> Iterator[str]:

@@ -151,6 +151,7 @@ class FinishRequest(Request):
     do: Literal["finish"] = "finish"
     checks: bool = False
     """See `Backend.finish`."""
+    best_round: int | None = None
 
 
 class TryRequest(Request):

@@ -161,7 +161,8 @@ class Worker:
                 return {"metrics": _evaluate(backend, self._load(backend, request, parts[0]), parts[1])}, []
             case FinishRequest():
                 preprocessing = self._load(backend, request, parts[0]).preprocessing
-                warnings = backend.finish(preprocessing.recipe, (preprocessing, parts[1]), checks=request.checks)
+                final, best = (preprocessing, parts[1]), request.best_round
+                warnings = backend.finish(preprocessing.recipe, final, checks=request.checks, best_round=best)
                 return {"warnings": warnings}, []
             case DevicesRequest():
                 return _list_devices()

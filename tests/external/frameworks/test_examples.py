@@ -153,6 +153,7 @@ async def test_one_member_reproduces_the_original_script(example, tmp_path, monk
     steps = distances(models, run_original(example))
     print(f"\n{example.name}, in quantization steps: {np.round(steps, 2)}")
     assert max(steps) <= 1
+    assert ('torchrun = "callback"' in file.read_text()) == (example.name != "plain-loop")
 
 
 async def test_a_secure_job_survives_a_restart(example, tmp_path):

@@ -71,6 +71,7 @@ _TABLES_MAX: Final = 64
 _RANKS_NOTE: Final = (
     "The script uses torch.distributed or Accelerate, so each member runs it on as many ranks as its `workers`."
 )
+_CALLBACK_NOTE: Final = "A member with several `workers` runs the script on as many ranks, if its trainer can use them."
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +162,7 @@ def draft_script(
         config = _model_config(script, words, code, copy, run)
         notes = [*_run_notes(run, copy, metric_note), *doubts, *_variable_notes(copy, draft.extra, words)]
         if torchrun.SETTING in config and epsilon is None:
-            notes.append(_RANKS_NOTE)
+            notes.append(_CALLBACK_NOTE if config[torchrun.SETTING] == torchrun.CALLBACK else _RANKS_NOTE)
         lines = [
             *_header_lines(script, draft, notes),
             *_terms_lines(name or script.stem, purpose, run, protocol),
@@ -216,6 +217,8 @@ def _model_config(
         config[WORKING_FILES_SETTING] = sorted(code)
     if torchrun.uses_process_group(copy.sources.values()):
         config[torchrun.SETTING] = torchrun.REQUIRED if run.needs_torchrun else torchrun.OPTIONAL
+    elif torchrun.uses_callback(copy.sources.values()):
+        config[torchrun.SETTING] = torchrun.CALLBACK
     return config
 
 

@@ -271,7 +271,10 @@ class FedAvg(Algorithm):
         return await self.learner.ends_with_best(self.job.id, state.preprocessing, data)
 
     async def finish(self, state: State, training_round: int, data: Path) -> None:
-        await self.learner.finish(self.job.id, state.preprocessing, data, training_round, state.body)
+        best_round = None
+        if self.job.best is not None and self.job.best.training_round != training_round:
+            best_round = self.job.best.training_round
+        await self.learner.finish(self.job.id, state.preprocessing, data, training_round, state.body, best_round)
 
     def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
         sums = self._encoding(state.preprocessing).lower_bounds(own, state.scales)

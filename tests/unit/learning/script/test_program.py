@@ -8,6 +8,7 @@ from node.learning.adapter.stand_in import StandIn
 from node.learning.script import program
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import Layout
+from node.learning.spec.variables import WORKERS_VARIABLE
 from tests.members.test_folder_programs import write
 
 NAME = "_orig_mod.weight"
@@ -17,6 +18,19 @@ model, head = torch.nn.ModuleDict({"_orig_mod": torch.nn.Linear(1, 1, bias=False
 for _ in lepton.rounds(model, examples=5):
     head(torch.ones(1)).backward()
     torch.optim.SGD(head.parameters(), 0.1).step()
+"""
+FAILING_RANK = """
+import os, sys, lepton, torch
+def fail(place):
+    assert os.environ.get("RANK") != "1" or place not in sys.argv, "only here"
+if "RANK" in os.environ:
+    torch.distributed.init_process_group("gloo")
+model = torch.nn.ModuleDict({"_orig_mod": torch.nn.Linear(1, 1, bias=False)})
+fail("before")
+for _ in lepton.rounds(model, examples=5):
+    fail("in")
+    model["_orig_mod"].weight.data += 1
+fail("after")
 """
 CONFIG = {"script": "train.py", "files": {}, "initial_arrays": "initial", "round": 1}
 
@@ -56,3 +70,19 @@ def test_parameters_outside_the_model_fail_only_a_job_from_a_new_draft(script):
 
     with pytest.raises(ScriptError, match=r"An optimizer trains `head\.weight`, `head\.bias`"):
         script.train(stand_in(), None, CONFIG | {"script_version": 2})
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("place", ["before", "in", "after"])
+def test_one_process_takes_over_from_a_callbacks_failed_ranks(place, script, tmp_path, monkeypatch):
+    (tmp_path / "program/training-script/train.py").write_text(FAILING_RANK)
+    monkeypatch.setenv(WORKERS_VARIABLE, "2")
+    config, model = CONFIG | {"torchrun": "callback", "arguments": [place]}, stand_in()
+
+    script.load_data("data", config)
+    script.train(model, None, config)
+    script.finish(model)
+
+    assert model.state_dict()[NAME].item() == 2
+    assert program.site.ranks == 1
+    assert "Rank 1 of 2: The script failed: AssertionError: only here" in program.site.why_one_rank
