@@ -121,6 +121,7 @@ async def test_excluded_layers_stay_at_their_member_through_a_restart_and_a_cont
     assert not torch.equal(states["m1"]["final"]["head.weight"], states["m2"]["final"]["head.weight"])
     assert torch.load(tmp_path / "shared.pt").keys() == states["m1"]["final"].keys() - set(local)
     torch.testing.assert_close(torch.load(tmp_path / "trained.pt"), torch.load(tmp_path / "m1.pt"), rtol=0, atol=0)
+    assert any("the export includes" in line for line in said)
     assert any("the export lacks" in line for line in said)
     assert "starting at round 3, because the script was (re)started" in log
     torch.testing.assert_close(resumed, states["m2"].get(f"before-{result}", states["m2"]["final"]), rtol=0, atol=0)

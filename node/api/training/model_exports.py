@@ -83,7 +83,7 @@ def require_export_options(out: Path, *, trained_only: bool, peft: bool) -> None
 def export_trained(session: Session, path: Path, out: Path) -> None:
     """Export only the trained tensors, without running the job's program."""
     # Imported lazily: the daemon and other calls must not load torch.
-    from node.learning.export.trained import trained_state
+    from node.learning.backends.trained_export import trained_state
 
     content, _ = _read_for_export(path, out)
     local = local_tensors(path, content, session.say)
@@ -93,8 +93,8 @@ def export_trained(session: Session, path: Path, out: Path) -> None:
 def export_peft(session: Session, path: Path, out: Path) -> None:
     """Write a folder for `PeftModel.from_pretrained`, without running the job's program."""
     # Imported lazily: the daemon and other calls must not load torch.
+    from node.learning.backends.trained_export import peft_files
     from node.learning.export.totals import export_totals
-    from node.learning.export.trained import peft_files
     from node.learning.script.peft_adapter import WEIGHTS_FILE
 
     content = read_model_file(path)
@@ -110,10 +110,14 @@ def _write_state(session: Session, path: Path, content: Buffer, local: bytes | N
     from node.learning.export.state_dict import to_torch_format
     from node.learning.export.totals import export_totals
 
-    if local == b"" and (excluded := excluded_tensors(content)):
+    excluded = [] if local is None else excluded_tensors(content)
+    names = f"{', '.join(excluded[:3])}{' and more' if excluded[3:] else ''}"
+    if excluded and local:
+        session.say(f"the export includes {names}: these excluded layers were trained only on this member's data")
+    elif excluded:
         session.say(
-            f"the export lacks {', '.join(excluded[:3])}{' and more' if excluded[3:] else ''}: excluded layers "
-            "exist only at a member that trained them for this model. Load it with strict=False"
+            f"the export lacks {names}: excluded layers exist only at a member that trained them for this model. "
+            "Load it with strict=False"
         )
     _write(out, state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
     for line in export_totals(content, out):
