@@ -11,7 +11,7 @@ from node.api.simulation.partition import SiteData, sites_of
 from node.api.simulation.preloading import preload
 from node.api.simulation.processes import reserve_script_process
 from node.api.simulation.request import Request, SimulationError
-from node.app.authoring.drafts.script import draft_script
+from node.app.authoring.drafts.script import NO_METRIC_CODE, draft_script
 from node.app.authoring.drafts.script_sources import script_sources
 from node.app.authoring.drafts.variables import variable_notes
 from node.app.authoring.files.baseline_job import baseline_job
@@ -62,7 +62,7 @@ class Job:
         """How a job that holds out nothing can get scores."""
         if not self.spec.family.is_resident:
             return "add --set recipe.held_out=true"
-        metric = """--set 'recipe.metric={name="accuracy", direction="maximize"}'"""
+        metric = """--set 'recipe.metric={name="NAME", direction="maximize"}'"""
         return f"give lepton.rounds an `evaluate` that returns a loss, or name its metric: {metric}"
 
     def without_federation(self) -> "Job":
@@ -169,7 +169,8 @@ def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:
         raise SimulationError(f"with the data of {first.name}: {error}") from error
     # The others describe the job file, which the settings may change.
     codes = ("files-not-sent", "tensors-excluded", "tensors-not-averaged", "argument-kept", "buffers-from-sums")
-    return [line for line in draft.notes if is_warning(line) or has_code(line, *codes)]
+    notes = [line for line in draft.notes if not has_code(line, NO_METRIC_CODE)]
+    return [line for line in notes if is_warning(line) or has_code(line, *codes)]
 
 
 def _draft_flower(request: Request, file: Path, sites: Sequence[SiteData]) -> list[str]:

@@ -53,7 +53,8 @@ Launch = tuple[Path, list[str], str, dict[str, str]]
 UNCHANGED: Final = Message.warning(
     "model-unchanged",
     "training changed no parameter of the model that lepton.rounds was given, so this member only dilutes the average. "
-    "Check that its loader yields batches, and that the optimizer has this model's parameters.",
+    "Check that its loader yields batches, that the optimizer has this model's parameters, and that the script doesn't "
+    "reload earlier weights.",
 )
 
 

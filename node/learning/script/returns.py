@@ -30,7 +30,7 @@ ROUNDS_WATCHED: Final = 2
 """The rounds whose steps are watched. The first round of a process doesn't count, because it has no shift."""
 TENSORS_WATCHED: Final = 32
 """Each is read three times in every step."""
-UNDONE_MIN: Final = 0.2
+UNDONE_MIN: Final = 0.05
 """The share of the shift that must be undone."""
 ALIGNMENT_MIN: Final = 0.6
 """The least cosine between the movement and the way back."""
@@ -170,6 +170,7 @@ class _Movement:
         self._gradient_sums = {name: torch.zeros_like(loaded[name]) for name in self._names}
         self._squared_sums = {name: torch.zeros_like(loaded[name]) for name in self._names}
         self._before_step = loaded
+        self._after_step = loaded
         self._steps = 0
         self._returned: list[str] = []
         self.unknown_optimizer: str | None = None
@@ -187,20 +188,22 @@ class _Movement:
         if torch.compiler.is_compiling():
             return
         self._steps += 1
+        self._after_step = self._sample.weights(self._names)
         for name, gradient in self._sample.gradients(self._names).items():
             self._gradient_sums[name] += gradient
             self._squared_sums[name] += gradient.square()
         if not type(optimizer).__module__.startswith("torch."):
             self.unknown_optimizer = type(optimizer).__name__
             return
-        for name, value in self._sample.weights(self._names).items():
+        for name, value in self._after_step.items():
             self._by_pytorch[name] += value - self._before_step[name]
 
     def returned(self) -> list[str]:
-        """The tensors that have moved back. Empty if no optimizer has shown the gradients."""
-        if self._returned or not self._steps:
-            return self._returned
-        return self._returning(self._sample.weights(self._names))
+        """The tensors that have moved back by the last step.
+
+        What follows that step, such as copying in a moving average, affects no gradient, and cancels in the average.
+        """
+        return self._returned or self._returning(self._after_step)
 
     def _returning(self, weights: Tensors) -> list[str]:
         if self.unknown_optimizer is not None:
@@ -275,8 +278,8 @@ def _returned_warning(names: list[str], optimizer: str | None) -> str:
         return Message.warning(
             "copy-discards-model",
             "training moves tensors such as {tensors} back to this member's own earlier weights, and so discards the "
-            "global model that each round loads. The script keeps a copy of them, such as float32 master weights, a "
-            "moving average or Lookahead's slow weights. Set that copy from the model at the start of each round.",
+            "global model that each round loads. The script keeps a copy of them, such as float32 master weights or "
+            "Lookahead's slow weights. Set that copy from the model at the start of each round.",
             tensors=format_names(names[:3]),
         )
     return Message.warning(

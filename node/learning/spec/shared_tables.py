@@ -12,7 +12,7 @@ ROWS_FILE_VARIABLE: Final = "LEPTON_SCRIPT_ROWS"
 """Set only in a simulation: the file in which a site's script stores the rows that it has changed."""
 ROWS_MIN: Final = 10
 """A smaller table holds kinds of input, such as the two segments of a text."""
-CHANGED_SHARE_MIN: Final = 0.75
+CHANGED_SHARE_MIN: Final = 0.95
 """If a member changes fewer of a table's rows, many of them may be its alone."""
 EXCLUSIVE_SHARE_MAX: Final = 0.1
 """Of the rows that any site changes."""
@@ -24,8 +24,8 @@ SHARED_TABLES: Final = (
 )
 """The dashboard translates it."""
 _REMEDY: Final = (
-    "The model shows every participant what such a row has learned, even with secure aggregation. If the rows are "
-    "persons, such as customers, keep them at each member: pass exclude=[{example!r}] to lepton.rounds."
+    "The model shows every participant what such a row has learned, even with secure aggregation. Keep every table "
+    "whose rows are persons, such as customers, at its member: list their names in the `exclude` of lepton.rounds."
 )
 
 
@@ -47,7 +47,7 @@ def few_rows_warning(counts: Mapping[str, tuple[int, int]]) -> list[str]:
         return []
     shares = [f"{changed:,} of the {rows:,} rows of {name}" for name, (changed, rows) in sparse.items()]
     template = "a round changes only {shares}, so this member may be the only one that changes them. " + _REMEDY
-    return [Message.warning("rows-changed-alone", template, shares=listed_tables(shares), example=next(iter(sparse)))]
+    return [Message.warning("rows-changed-alone", template, shares=listed_tables(shares))]
 
 
 def exclusive_rows_warning(counts: Mapping[str, tuple[int, int]]) -> list[str]:
@@ -57,4 +57,4 @@ def exclusive_rows_warning(counts: Mapping[str, tuple[int, int]]) -> list[str]:
         return []
     shares = [f"{alone:,} of the {changed:,} trained rows of {name}" for name, (alone, changed) in exposed.items()]
     template = "in round 1, {shares} were changed by a single site. " + _REMEDY
-    return [Message.warning("rows-changed-alone", template, shares=listed_tables(shares), example=next(iter(exposed)))]
+    return [Message.warning("rows-changed-alone", template, shares=listed_tables(shares))]

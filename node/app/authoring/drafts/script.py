@@ -1,6 +1,7 @@
 """Drafts a job from a training script: a job file, a folder program with a copy of it, and its initial model."""
 
 import os
+import shlex
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
@@ -66,6 +67,7 @@ script = ScriptProgram(__file__)
 build_model, load_data, train, evaluate = script.build_model, script.load_data, script.train, script.evaluate
 loss, predict = script.loss, script.predict
 '''
+NO_METRIC_CODE: Final = "no-selection-metric"
 _NAMES_SHOWN_MAX: Final = 4
 _TABLES_MAX: Final = 64
 _RANKS_NOTE: Final = (
@@ -329,7 +331,8 @@ def _recipe_lines(
     if not facts.evaluates:
         return ["held_out = false"], "The script passes no `evaluate`, so the job's result is the last round's model."
     lines = ["held_out = true  # the script's own validation data"]
-    example = 'metric = { name = "accuracy", direction = "maximize", range = [0, 1] }'
+    other = next((name for name in metrics if "loss" not in name.lower()), "accuracy")
+    example = f'metric = {{ name = {to_toml(other)}, direction = "maximize" }}  # or "minimize"'
     if "loss" in numbers_in(metrics):
         if not facts.is_private:
             lines += ["# To select the best model by another of the script's metrics:", f"# {example}"]
@@ -339,16 +342,16 @@ def _recipe_lines(
         lines.append(f'metric = {{ name = {to_toml(selection.name)}, direction = "{direction}" }}')
         return lines, f"The job's result is the model with the {best} `{selection.name}`."
     if runs_unedited:
-        return ["held_out = false"], (
-            Message.of(
-                "Lepton cannot tell whether higher or lower is better for {metrics}, so the result is the last round's "
-                "model, and the scores are only in the script's output. To select the best model, return a `loss` from "
-                "`evaluate`, or run `{lepton job new} --script` and set `metric` in the job file.",
-                metrics=_listed(list(metrics)),
-            )
+        return ["held_out = false"], Message.warning(
+            "selection-not-evident",
+            "Lepton cannot tell whether higher or lower is better for {metrics}, so the result is the last round's "
+            "model, and the scores are only in the script's output. To select the best model, return a `loss` from "
+            "`evaluate`, or name a metric and its direction in the job file. A simulation takes: --set {setting}",
+            metrics=_listed(list(metrics)),
+            setting=shlex.quote(f'recipe.metric={{name={to_toml(other)}, direction="maximize"}}'),
         )
     return [*lines, f"# {example}"], Message.warning(
-        "no-selection-metric",
+        NO_METRIC_CODE,
         "`evaluate` returns no loss, so the job cannot run yet. Set `metric` in the job file to one of the script's: "
         "{metrics}.",
         metrics=_listed(list(metrics)),

@@ -41,8 +41,9 @@ class AnchoredInAttribute(optim.SGD):
 
 
 class Lookahead:
-    def __init__(self, inner):
+    def __init__(self, inner, alpha):
         self.inner = inner
+        self.alpha = alpha
         self.count = 0
         self.slow = [value.detach().clone() for value in inner.param_groups[0]["params"]]
 
@@ -51,7 +52,7 @@ class Lookahead:
         self.count += 1
         for slow, fast in zip(self.slow, self.inner.param_groups[0]["params"], strict=True):
             if self.count % 5 == 0:
-                fast.data.copy_(slow.lerp_(fast.data, 0.5))
+                fast.data.copy_(slow.lerp_(fast.data, self.alpha))
 
 
 class MasterWeights:
@@ -133,7 +134,8 @@ def federate(create, *, steps=10, rounds=3, watches=True, before=lambda site: No
         # As in schedule-free optimizers, one step loses little, but a round much.
         (lambda values: Anchored(values, None), 40, "optimizer-discards-model"),
         (AnchoredInAttribute, 10, "optimizer-discards-model"),
-        (lambda values: Lookahead(optim.SGD(values, 0.05)), 10, "copy-discards-model"),
+        (lambda values: Lookahead(optim.SGD(values, 0.05), 0.5), 10, "copy-discards-model"),
+        (lambda values: Lookahead(optim.SGD(values, 0.05), 0.9), 10, "copy-discards-model"),
         (MasterWeights, 10, "copy-discards-model"),
         (lambda values: optim.SGD(values, 0.5, momentum=0.9, weight_decay=0.1), 10, None),
         (lambda values: optim.Adafactor(values), 10, None),
@@ -185,6 +187,23 @@ def test_best_weights_that_are_reloaded_in_a_late_round_are_reported(when):
     assert [(warning.code, warning.fields["tensors"]) for warning in warnings] == [
         ("weights-reloaded", "`weight`, `bias`")
     ]
+
+
+def test_moving_average_that_is_copied_in_after_the_last_step_is_harmless():
+    def copy_average_in(site):
+        own = site.model.state_dict()
+        site.average = {name: (value + vars(site).get("average", own)[name]) / 2 for name, value in own.items()}
+        site.model.load_state_dict(site.average)
+
+    def restart_average(site):
+        if "average" in vars(site):
+            site.average = copy.deepcopy(site.model.state_dict())
+
+    warnings, weights = federate(lambda values: optim.SGD(values, 0.05), after=copy_average_in)
+
+    _, expected = federate(lambda values: optim.SGD(values, 0.05), before=restart_average, after=copy_average_in)
+    assert warnings == []
+    torch.testing.assert_close(weights, expected)
 
 
 def test_repeated_round_with_the_same_result_is_not_reported():

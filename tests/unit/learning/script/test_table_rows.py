@@ -60,7 +60,7 @@ def test_only_rows_that_depend_on_the_data_count(kind):
     }
     (warning,) = row_warnings(masks, is_alone=True)
     assert "3 of the 50 rows of customers.weight" in warning
-    assert "exclude=" in warning
+    assert "`exclude`" in warning
     assert "items" not in warning
 
 
