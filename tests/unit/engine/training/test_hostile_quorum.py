@@ -112,6 +112,7 @@ CHANGES = {
     "model.files": {"base.bin": "b" * 64},
     "model.shared": {"base.bin": 1},
     "model.sums": [{"name": "rows", "shape": [], "type": "integer"}],
+    "model.site_arguments": {"--batch-size": [8]},
     "training.epochs": 2,
     "training.steps_per_round": 1,
     "training.batch_rows": None,
@@ -290,9 +291,10 @@ def test_other_terms_for_a_private_script_are_detected(path):
         require_approved(canonical_json(PRIVATE_SCRIPT), preprocessing_for(changed(PRIVATE_SCRIPT, path)))
 
 
-def test_sums_that_were_not_approved_are_detected():
+@pytest.mark.parametrize("path", ["model.sums", "model.site_arguments"])
+def test_settings_of_a_script_that_were_not_approved_are_detected(path):
     with pytest.raises(LearnerError, match=r"differs from the approved one in: model$"):
-        require_approved(canonical_json(SCRIPT), preprocessing_for(changed(SCRIPT, "model.sums")))
+        require_approved(canonical_json(SCRIPT), preprocessing_for(changed(SCRIPT, path)))
 
 
 @pytest.mark.parametrize("kind", sample(KINDS, *list(KINDS)[::3]))
