@@ -23,10 +23,11 @@ from node.app.text.disclosures import (
 from node.base.ml.accounting import DEFAULT_DELTA, epsilon_of
 from node.base.sandbox.output import printable
 from node.edge.rpc import shapes
+from node.learning.spec import shared_tables
 from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import limits_of
 from node.learning.spec.privacy import counted_noun
-from node.learning.spec.shared_tables import SHARED_TABLES, TABLES_SETTING, listed_tables
+from node.learning.spec.shared_tables import SHARED_TABLES, listed_tables
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import JobView
 
@@ -260,7 +261,9 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
 
 def _shared_tables(spec: JobSpec) -> list[str]:
     """Those that the draft has named. A member's own run of the script warns of any others."""
-    names = spec.program.config.get(TABLES_SETTING) if spec.program and spec.family.is_resident else None
+    if spec.program is None or not spec.family.is_resident:
+        return []
+    names = spec.program.config.get(shared_tables.TABLES_SETTING)
     return [printable(str(name)) for name in names] if isinstance(names, tuple) else []
 
 

@@ -29,6 +29,7 @@ from node.learning.spec.preprocessing import width_of
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
 from node.learning.training.private_gradients import ExampleGradients
+from node.learning.training.private_weights import divides_by_weights
 
 PROBE_ROWS: Final = 8
 _REPEAT_TOLERANCE: Final = 1e-3
@@ -62,6 +63,12 @@ def require_private(recipe: Recipe, network: nn.Module, loss_of: Loss, rows: Row
 def require_independent(network: nn.Module, examples: ExampleGradients) -> None:
     """Raise `ProgramError` if one of the `PROBE_ROWS` examples affects another. Discard the network afterwards."""
     _require_stateless(network, examples)
+    # The comparison below would find this only if the examples happen to have different classes.
+    if divides_by_weights(examples):
+        raise _incompatible(
+            "a mean that is weighted by class divides each example's weight out again. Remove `weight` from the loss, "
+            "and use `class_weights`, which apply after clipping"
+        )
     if not _is_random(examples):
         _require_separable(network, examples)
         return

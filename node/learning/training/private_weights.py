@@ -18,7 +18,7 @@ from node.learning.data.arrays import Floats
 from node.learning.program.loader import program_function
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
-from node.learning.training.private_gradients import PrivateBatches
+from node.learning.training.private_gradients import ExampleGradients, PrivateBatches
 
 _PROGRAM_REMEDY: Final = (
     "Remove the weights from the loss, and set `class_weights` or `positive_weight` in [recipe.training], which apply "
@@ -30,6 +30,7 @@ _COLUMN_REMEDY: Final = (
 )
 _PROBE_COPIES: Final = 2
 """A batch of two survives a model's `squeeze()`."""
+_CLASS_LOSSES: Final = ("cross_entropy", "nll_loss")
 _PRODUCTS: Final = ("mul", "mul_", "multiply", "__mul__", "__rmul__", "__imul__")
 
 
@@ -85,6 +86,14 @@ def weights_examples(network: nn.Module, batches: PrivateBatches, loss_of: Loss)
     return detector.has_weights
 
 
+def divides_by_weights(examples: ExampleGradients) -> bool:
+    """Whether the loss is a mean that is weighted by class. An example's weight then cancels in its own loss."""
+    detector = _WeightDetector()
+    with detector:
+        examples.of_batch(torch.zeros(_PROBE_COPIES, dtype=torch.int64))
+    return detector.has_weighted_mean
+
+
 class _WeightDetector(TorchFunctionMode):
     """Notices a weight that is passed to one of PyTorch's loss functions, or multiplied with its result.
 
@@ -94,6 +103,7 @@ class _WeightDetector(TorchFunctionMode):
     def __init__(self) -> None:
         super().__init__()
         self.has_weights = False
+        self.has_weighted_mean = False
         self._losses: list[torch.Tensor] = []
 
     def __torch_function__(
@@ -107,7 +117,9 @@ class _WeightDetector(TorchFunctionMode):
         result = function(*args, **options)
         name = getattr(function, "__name__", "")
         if name.endswith("_loss") or "cross_entropy" in name:
-            self.has_weights |= bool(args) and _has_weight_argument(name, args[0], options)
+            if args and _has_weight_argument(name, args[0], options):
+                self.has_weights = True
+                self.has_weighted_mean |= _is_weighted_mean(name, args, options)
             self._losses.append(result)
         elif name in _PRODUCTS and all(map(_is_per_example, args)):
             self.has_weights |= any(factor is loss for factor in args for loss in self._losses)
@@ -116,12 +128,19 @@ class _WeightDetector(TorchFunctionMode):
 
 def _has_weight_argument(name: str, outputs: Any, options: Mapping[str, Any]) -> bool:
     weight = options.get("weight")
-    if name in ("cross_entropy", "nll_loss"):
+    if name in _CLASS_LOSSES:
         has_one_label = outputs.ndim == 2 and len(outputs) == _PROBE_COPIES
         return has_one_label and weight is not None and bool(weight.min() != weight.max())
     positive = options.get("pos_weight")
     is_weighted = weight is not None or (positive is not None and bool((positive != 1).any()))
     return is_weighted and _is_per_example(outputs)
+
+
+def _is_weighted_mean(name: str, arguments: Sequence[Any], options: Mapping[str, Any]) -> bool:
+    if name not in _CLASS_LOSSES or options.get("reduction", "mean") != "mean":
+        return False
+    # With class probabilities as targets, PyTorch takes the plain mean.
+    return len(arguments) > 1 and not arguments[1].is_floating_point()
 
 
 def _is_per_example(value: Any) -> bool:

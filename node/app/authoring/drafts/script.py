@@ -186,6 +186,9 @@ def _copy_code(
 ) -> _Copy:
     modules = script_sources(script, [*run.loaded, *code.values()])
     requirements = requirements_of(modules, run.loaded, packages)
+    if run.adapter:
+        # A trainer such as TRL's may import it for the script.
+        requirements = sorted({*requirements, "peft"})
     # An extra file from elsewhere appears next to the script, not where the script has read it.
     known = [data, *code.values(), *(path for path in extra.values() if script.parent in path.parents)]
     unknown = [path for path in run.read if not any(map(path.is_relative_to, known))]

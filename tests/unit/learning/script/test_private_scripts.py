@@ -214,6 +214,19 @@ def test_clipping_is_a_warning_only_if_it_cancels_weights(name):
     assert (clipped.fields["clipped"].count("100%"), unclipped.severity) == (1, "note")
 
 
+def test_mean_that_is_weighted_by_class_is_refused_even_if_the_probed_examples_have_one_class():
+    model = nn.Linear(1, 2)
+    dataset = TensorDataset(torch.randn(20, 1), torch.zeros(20, dtype=torch.int64))
+
+    def loss_of(model, batch):
+        return nn.CrossEntropyLoss(WEIGHTS)(model(batch[0]), batch[1])
+
+    loop = PrivateLoop(model, sgd(model), dataset, loss_of)
+
+    with pytest.raises(LearnerError, match="use `class_weights`"):
+        loop.check()
+
+
 @pytest.mark.tier("release")
 def test_class_weights_recall_a_rare_class_that_weights_in_the_loss_miss(capsys):
     torch.manual_seed(0)
