@@ -40,6 +40,7 @@ from tests.bench.private_statistics import STUDIES, measure_private, private_met
 from tests.bench.regression import measure_far_apart, measure_large, measure_rounds
 from tests.bench.rulings import measure_rulings
 from tests.bench.scenarios import SEEDS, classifier_scenarios, measure_scenario
+from tests.bench.script_memory import MODEL_MB, SCRIPT_MEMORY_METRICS, measure_script_memory
 from tests.bench.script_ranks import measure_script_ddp
 from tests.bench.sharing import measure_sharing
 from tests.bench.simulation import measure_simulation
@@ -365,6 +366,13 @@ PARTS: Mapping[str, Benchmark] = {
         needs_postgresql=True,
     ),
     "jobcheck": Benchmark(("job_check_mb",), lambda place: measure_job_check(place.root), on_request=True),
+    "script-memory": Benchmark(
+        SCRIPT_MEMORY_METRICS,
+        lambda place: asyncio.to_thread(measure_script_memory, place.root, place.count),
+        MODEL_MB,
+        on_request=True,
+        needs_sandbox=True,
+    ),
     "private-statistics-1000": _private_statistics(1_000),
     "private-statistics-50000": _private_statistics(50_000),
     "wan-delays": Benchmark(("round_delays",), lambda place: measure_delays(place.root), on_request=True),
