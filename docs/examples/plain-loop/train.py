@@ -36,7 +36,12 @@ def validate() -> dict[str, float]:
 
 
 for epoch in lepton.rounds(
-    model, examples=len(train_set), evaluate=validate, validation_examples=len(val_set), default=args.epochs
+    model,
+    examples=len(train_set),
+    evaluate=validate,
+    validation_examples=len(val_set),
+    end_with="best",
+    default=args.epochs,
 ):
     while scheduler.last_epoch < epoch:  # catch up after a restart or a skipped round
         scheduler.step()
