@@ -65,7 +65,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
     ahead = [await member.jobs.get(other["id"]) for other in job["queued_behind"]]
     selected, names = spec.selection.name, charts.local_names(job, metrics)
     shown = name if (name := request.query_params.get("metric")) in names else next(iter(names), None)
-    notes = [*job["notes"], *(status["notes"] if is_worked_on else ())]
+    notes = list(dict.fromkeys([*job["notes"], *(status["notes"] if is_worked_on else ())]))
     notes = await visible_notes(member, request, job["id"], notes)
     approval = await _approval(member, request, job, org) if can("jobs.approve") else None
     return PageData(

@@ -185,7 +185,7 @@ class Backend:
             "privacy": privacy_as_json(job),
             "protections": {},
         }
-        details["notes"] += discard_warnings(training, job)
+        details["notes"] += discard_warnings(training, job, self._training.status())
         details["notes"] += self._training.crashes.notes(job.id)
         details["notes"] += self._queue_notes(job.id)
         if job.state is JobState.PROPOSED:

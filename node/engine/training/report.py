@@ -10,11 +10,12 @@ from node.engine.training.activities import ACTIVITIES
 from node.ledger.contracts.training import JobView
 
 LOSSES_KEPT_MAX = 200
+RESULT_CODE = "round-result"
 
 
 def result_warning(training_round: int, note: str) -> str:
     """An algorithm's note on the result of a round, as a warning."""
-    return Message.warning("round-result", "Round {round}: {note}", round=training_round, note=note)
+    return Message.warning(RESULT_CODE, "Round {round}: {note}", round=training_round, note=note)
 
 
 class Report:

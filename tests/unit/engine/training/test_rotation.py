@@ -60,6 +60,17 @@ async def test_rounds_after_the_first_are_narrow(tmp_path, bits, bytes_max, erro
     assert bytes_max - 0.1 < max(sent.values()) / length <= bytes_max
 
 
+async def test_a_discard_in_the_last_round_is_shown_although_the_ledger_lacks_it(tmp_path):
+    async with running(tmp_path, STEP[:3], TWELVE) as world:
+        await world.finished()
+        status = world.members[world.orgs[0]].engine.status()
+
+        (warning,) = discard_warnings(world.bench.view, world.job, status)
+
+        assert "Round 3: The average update outgrew" in warning
+        assert discard_warnings(world.bench.view, world.job, {"worked_on": None}) == []
+
+
 async def test_a_hundredfold_step_discards_one_round_and_tells_everyone(tmp_path):
     async with running(tmp_path, STEP, TWELVE) as world:
         await world.finished()
@@ -67,7 +78,9 @@ async def test_a_hundredfold_step_discards_one_round_and_tells_everyone(tmp_path
         for org in world.orgs:
             assert "WARNING: Round 3: The average update outgrew its 12-bit range" in warnings(world, org)
             assert "92% of the model (4,608 of 5,000 values)" in warnings(world, org)
-            assert discard_warnings(world.bench.view, world.job) == world.members[org].engine.status()["notes"]
+            status = world.members[org].engine.status()
+            assert discard_warnings(world.bench.view, world.job, status) == status["notes"]
+            assert discard_warnings(world.bench.view, world.job, {"worked_on": None}) == status["notes"]
 
     assert np.flatnonzero(discarded == 0).tolist() == IN_BLOCKS.tolist()
     assert errors[0] < 1e-3 < errors[1] < 0.05
