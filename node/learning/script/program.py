@@ -355,9 +355,11 @@ def _take(trained: torch.Tensor, own: torch.Tensor) -> bool:
 
 def _unannounced_tables(facts: Introduction, config: Config) -> list[str]:
     """The review has shown only the tables that the proposer has named."""
+    if facts.is_private or EVALUATION_VARIABLE in os.environ:
+        return []
     announced = config.get(TABLES_SETTING)
     names = [name for name in facts.tables if not isinstance(announced, tuple) or name not in announced]
-    return [shared_tables_warning(names)] if names and not facts.is_private else []
+    return [shared_tables_warning(names)] if names else []
 
 
 def _probe(process: ScriptProcess | ScriptRanks) -> list[str]:

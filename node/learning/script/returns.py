@@ -15,6 +15,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
+import numpy as np
 import torch
 from blake3 import blake3
 from torch.optim import Optimizer
@@ -251,12 +252,8 @@ def shift(parameters: Mapping[str, torch.Tensor]) -> None:
 
 def _positions(shape: torch.Size) -> tuple[torch.Tensor, ...]:
     count = shape.numel()
-    if count <= SAMPLE_VALUES:
-        flat = torch.arange(count, device="cpu")
-    else:
-        flat = torch.randint(count, [SAMPLE_VALUES], generator=torch.Generator().manual_seed(0), device="cpu")
-    with torch.device("cpu"):
-        return torch.unravel_index(flat, shape or (1,))
+    flat = np.arange(count) if count <= SAMPLE_VALUES else np.random.default_rng(0).integers(count, size=SAMPLE_VALUES)
+    return tuple(torch.from_numpy(axis.copy()) for axis in np.unravel_index(flat, shape or (1,)))
 
 
 def _digest(samples: Iterable[torch.Tensor]) -> bytes:
