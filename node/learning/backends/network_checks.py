@@ -77,8 +77,8 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
         failures = [report.failed for report in private_rounds if report.failed is not None]
         if failures and failures[-1].count == failures[-1].rows:
             raise LearnerError(str(failures[-1]))
-        # The reports count the sizes of the changes, so either model can be the one that is read in blocks.
         new = np.frombuffer(trained, "<f4")
+        # A report reads only its second model in blocks. It counts absolute changes, so the order doesn't matter.
         if max_update is not None:
             reports += precision_report(new, base, sizes, max_update, pooled_layers(document), fine_spans(document))
         elif number == 1:

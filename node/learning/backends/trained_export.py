@@ -40,6 +40,10 @@ def peft_files(file: Buffer, local: bytes | None, note: Callable[[str], None]) -
         )
     layout = Layout.in_source(source)
     saved = set(adapter.tensors.values())
+    if computed := [key for key, name in adapter.tensors.items() if name is None]:
+        raise LearnerError(
+            f"A PEFT folder needs {_names(computed)}, which only the whole model can compute. {_INSTEAD}"
+        )
     if unsaved := [name for name in layout.parameters if name not in saved]:
         raise LearnerError(
             f"The job trained {_names(unsaved)}, which a PEFT folder would lack. {_INSTEAD} In a new job, list such "

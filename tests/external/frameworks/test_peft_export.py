@@ -20,6 +20,8 @@ open(lepton.data_path()).close()
 model = transformers.GPT2ForSequenceClassification.from_pretrained("base")
 options = {"use_dora": sys.argv[1] == "dora", "fan_in_fan_out": True}
 config = peft.LoraConfig(task_type="SEQ_CLS", r=2, lora_alpha=7, target_modules=["c_attn", "c_fc"], **options)
+if sys.argv[1] == "prompt":
+    config = peft.PromptTuningConfig(task_type="SEQ_CLS", num_virtual_tokens=2)
 model = peft.get_peft_model(model, config)
 if sys.argv[1] == "unfrozen":
     model.base_model.model.transformer.ln_f.requires_grad_(True)
@@ -63,6 +65,16 @@ def test_peft_loads_the_exported_folder(kind, tmp_path):
     expected = torch.load(tmp_path / "files" / "a" / "logits.pt")
     torch.testing.assert_close(model(torch.arange(1, 9).view(2, 4)).logits, expected)
     assert json.loads((tmp_path / "adapter" / "adapter_config.json").read_text())["base_model_name_or_path"] == "base"
+
+
+def test_prompt_is_refused_without_advice_that_cannot_help(tmp_path):
+    train(tmp_path, "prompt")
+
+    refused = lepton(tmp_path, "model", "export", "--model=model.safetensors", "--peft", "--out=adapter")
+
+    assert refused.returncode == 1
+    assert "`prompt_embeddings`" in refused.stderr
+    assert "modules_to_save" not in refused.stderr
 
 
 def test_adapter_is_refused_if_it_would_lack_a_trained_layer(tmp_path):
