@@ -21,6 +21,7 @@ from node.cli.basics import (
     print_text,
     suggest,
 )
+from node.cli.verbose import is_verbose
 from node.edge.rpc import AWAITS_SECOND, PENDING
 
 T = TypeVar("T")
@@ -110,13 +111,14 @@ def publish(
     yes: bool = False,
     json: bool,
     done: str | Callable[[Outcome], str] = "",
+    gives_id: bool = False,
 ) -> Outcome:
     """Publish a transaction and print its outcome. Raises `NotAccepted` if the ledger rejects it.
 
-    `done` says what happened and what comes next; it may be a function of the outcome.
+    `done` says what happened and what comes next; it may be a function of the outcome. For `gives_id`, see `report`.
     """
     outcome = call_member(member, call, yes=yes, json=json)
-    report(outcome, as_json=json, done=done if isinstance(done, str) else done(outcome))
+    report(outcome, as_json=json, done=done if isinstance(done, str) else done(outcome), gives_id=gives_id)
     return outcome
 
 
@@ -133,8 +135,12 @@ def outcome_json(outcome: Outcome) -> dict[str, object]:
     }
 
 
-def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
-    """Print a transaction's outcome, after the summary `done`."""
+def report(outcome: Outcome, *, as_json: bool, done: str = "", gives_id: bool = False) -> None:
+    """Print a transaction's outcome: the summary `done` and, with `--verbose`, the receipt.
+
+    With `gives_id`, the transaction's id is that of something new, such as a job. Scripts read it from the receipt,
+    which is therefore always printed.
+    """
     if as_json:
         print_json(outcome_json(outcome))
     for note in outcome.notes:
@@ -150,11 +156,8 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
     elif not as_json:
         if done:
             print_text(done)
-        if not outcome.transaction:
-            return
-        # Scripts read the id from this line.
-        receipt = f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}"
-        if outcome.transaction:
+        if outcome.transaction and (gives_id or is_verbose()):
+            receipt = f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}"
             console.print(receipt, style="dim", soft_wrap=True)
 
 

@@ -16,6 +16,7 @@ from node.base.collector import permanent_imports
 from node.base.extras import is_complete
 from node.base.output_links import require_no_output_link
 from node.cli.basics import INTEGER_MAX
+from node.cli.verbose import accept_verbose
 
 MARKUP: Final = "markdown"
 """The markup language of the help texts."""
@@ -104,6 +105,7 @@ class _LazyGroup(TyperGroup):
         """Import and return a command, or None if it does not exist."""
         if cmd_name in self.commands and self.commands[cmd_name] is None:
             self.commands[cmd_name] = self._load(cmd_name)
+            accept_verbose(self.commands[cmd_name])
             _tidy_help(self.commands[cmd_name])
             _import("repeated_options").reject_repeated_files(self.commands[cmd_name])
         return self.commands.get(cmd_name)

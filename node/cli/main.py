@@ -27,6 +27,7 @@ from node.cli.basics import (
 )
 from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, WORDS, RootGroup
 from node.cli.owner import explain_import, explain_permission_error, work_as_owner
+from node.cli.verbose import set_verbose
 
 with optional_imports("resource"):
     import resource
@@ -75,6 +76,10 @@ def options(
             help="Work with the member at this address instead of a folder, after `lepton login`.",
         ),
     ] = "",
+    verbose: Annotated[
+        bool,
+        typer.Option("--verbose", help="Also show details, such as block heights and hashes. May follow any command."),
+    ] = False,
     version: Annotated[
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
     ] = False,
@@ -108,6 +113,7 @@ def options(
 
     For details and an example, run `lepton COMMAND --help`.
     """
+    set_verbose(verbose)
     folder_from, remote_from = (getattr(context.get_parameter_source(name), "name", "") for name in ("dir", "remote"))
     if remote_from == "COMMANDLINE" and not remote:
         raise CommandError("--remote needs an address, such as https://lepton.north.example")

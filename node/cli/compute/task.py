@@ -318,7 +318,7 @@ def review(
 def _report_start(context: typer.Context, outcome: Outcome, *, detach: bool, json: bool) -> None:
     if detach or not json:
         hint = f" To follow it, run: {suggest('task watch')} {outcome.id[:12]}" if detach else ""
-        report(outcome, as_json=json, done=f"Started task {outcome.id[:12]}.{hint}")
+        report(outcome, as_json=json, done=f"Started task {outcome.id[:12]}.{hint}", gives_id=True)
     if not detach:
         _follow(context, outcome.id, json=json)
 

@@ -112,6 +112,7 @@ def draft(
         yes=yes,
         json=json,
         done=lambda outcome: f"Drafted and signed agreement {outcome.id[:16]}.",
+        gives_id=True,
     )
     if outcome.accepted and not json:
         drafted = call_member(context.obj, lambda member: member.agreements.get(outcome.id))

@@ -273,7 +273,8 @@ def _consent(
     if not wait:
         done += f" To wait for its result, run: {suggest('linkage show')} {id_[:8]} --wait"
     if not (wait and json):
-        report(outcome if json else prompt.without_shown(outcome), as_json=json, done=done)
+        shown = outcome if json else prompt.without_shown(outcome)
+        report(shown, as_json=json, done=done, gives_id=linkage is None)
     if wait:
         _follow(member, id_, json=json)
 

@@ -59,6 +59,7 @@ def request(
         yes=yes,
         json=json,
         done=lambda outcome: "" if outcome.notes else f"Submitted request {outcome.id[:8]} for {name}.",
+        gives_id=True,
     )
     if not json:
         _print_decision(call_member(context.obj, lambda member: member.requests.get(outcome.id)))

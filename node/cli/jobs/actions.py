@@ -101,6 +101,7 @@ def propose(
         yes=yes,
         json=json,
         done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),
+        gives_id=True,
     )
 
 
@@ -132,6 +133,7 @@ def continue_job(
         ),
         json=json,
         done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),
+        gives_id=True,
     )
 
 

@@ -43,6 +43,7 @@ def evaluate(
         lambda member: member.jobs.evaluate(model, participant, metrics=metric or (), purpose=purpose),
         json=json,
         done=lambda outcome: "" if json else _summary(context.obj, outcome),
+        gives_id=True,
     )
 
 

@@ -33,8 +33,8 @@ from node.cli.local.spawn_options import (
     Script,
     Secure,
     Seed,
-    Verbose,
 )
+from node.cli.verbose import is_verbose
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -59,7 +59,6 @@ def spawn(
     keep: Keep = False,
     dir: Dir = None,
     json: JsonFile = None,
-    verbose: Verbose = False,
     script: Script = None,
     flower: Flower = None,
     data: Data = None,
@@ -85,6 +84,8 @@ def spawn(
     lepton spawn --rule trimmed_mean            robust aggregation
 
     lepton spawn --keep --dir hospitals         keep the network running
+
+    lepton spawn --verbose                      also protections, notes and paths
 
     lepton spawn --script train.py --data ./d   a training script
 
@@ -126,7 +127,7 @@ def spawn(
         arguments=tuple(arguments or ()),
         trees=model is not None,
         hints=Hints(missing or (), real or (), read_as or ()),
-        verbose=verbose,
+        verbose=is_verbose(),
     )
     raise typer.Exit(spawn(options))
 

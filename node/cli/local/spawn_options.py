@@ -69,10 +69,6 @@ Epsilon = Annotated[
     typer.Option(help="Train with differential privacy at this epsilon. Smaller values add more noise."),
 ]
 Keep = Annotated[bool, typer.Option("--keep", help="Leave the network running afterwards, with an approved study.")]
-Verbose = Annotated[
-    bool,
-    typer.Option("--verbose", help="Also show the protections, the notes on the demo's data, paths and digests."),
-]
 Dir = Annotated[Path | None, typer.Option(help="Where to create the network. Default: a new folder in clusters/.")]
 JsonFile = Annotated[Path | None, typer.Option(metavar="FILE", help="Also write the results to this JSON file.")]
 Script = Annotated[Path | None, typer.Option(help="Run this training script instead of a scenario.")]

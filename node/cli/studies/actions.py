@@ -147,7 +147,7 @@ def propose(
         f"Proposed study {outcome.id[:8]}. Each data owner ({', '.join(study['owners'])}) must now "
         f"run:\n{suggest('study approve')} {outcome.id[:8]} {options}"
     )
-    report(outcome, as_json=json, done=done)
+    report(outcome, as_json=json, done=done, gives_id=True)
 
 
 def approve(

@@ -137,7 +137,14 @@ def test_an_approval_says_what_comes_next(output_of, job, next_step):
     # The job is shown first, even if it has started.
     after_review = next(at for at, line in enumerate(printed) if line.startswith("└")) + 1
     assert "Main risk" in "".join(printed[:after_review])
-    assert printed[after_review:] == [*weights, f"Approved job 3f9a. {next_step}", RECEIPT]
+    assert printed[after_review:] == [*weights, f"Approved job 3f9a. {next_step}"]
+
+
+def test_only_a_verbose_approval_prints_its_receipt(output_of):
+    approve = ("approve", "3f9a", "--data", "rows.csv")
+
+    assert output_of(*approve, "--verbose")[-1] == RECEIPT
+    assert RECEIPT not in output_of(*approve)
 
 
 def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
@@ -147,7 +154,7 @@ def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
     approval = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
 
     assert proposal[-2] == "To start it once 2 have approved, run: lepton job start 77c277c277c277c2"
-    assert approval[-2].endswith("cid. To start with those who approved, bob can run: lepton job start 3f9a")
+    assert approval[-1].endswith("cid. To start with those who approved, bob can run: lepton job start 3f9a")
 
 
 def test_a_proposal_and_the_details_of_an_approval_show_the_protections(output_of):
