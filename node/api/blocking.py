@@ -161,4 +161,7 @@ def _iterate(iterator: AsyncIterator[Any]) -> Iterator[Any]:
 
 
 def _without_async(docstring: str | None) -> str | None:
-    return docstring and re.sub(r"\b(async|await) ", "", docstring).replace("with Member(", "with lepton.connect(")
+    if not docstring:
+        return docstring
+    text = re.sub(r"\b(async|await) ", "", docstring)
+    return text.replace("from node.api import Member", "import lepton").replace("with Member(", "with lepton.connect(")

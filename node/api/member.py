@@ -56,6 +56,8 @@ class Member:
 
     Example::
 
+        from node.api import Member
+
         async with Member("cleveland") as member:
             proposed = await member.jobs.propose("job.toml")
             await member.jobs.approve(proposed.id, "data/train.csv")

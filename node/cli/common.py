@@ -115,7 +115,8 @@ def publish(
 ) -> Outcome:
     """Publish a transaction and print its outcome. Raises `NotAccepted` if the ledger rejects it.
 
-    `done` says what happened and what comes next; it may be a function of the outcome. For `gives_id`, see `report`.
+    `done` says what happened and what comes next; it may be a function of the outcome.
+    For `gives_id`, see `print_receipt`.
     """
     outcome = call_member(member, call, yes=yes, json=json)
     report(outcome, as_json=json, done=done if isinstance(done, str) else done(outcome), gives_id=gives_id)
@@ -136,11 +137,7 @@ def outcome_json(outcome: Outcome) -> dict[str, object]:
 
 
 def report(outcome: Outcome, *, as_json: bool, done: str = "", gives_id: bool = False) -> None:
-    """Print a transaction's outcome: the summary `done` and, with `--verbose`, the receipt.
-
-    With `gives_id`, the transaction's id is that of something new, such as a job. Scripts read it from the receipt,
-    which is therefore always printed.
-    """
+    """Print a transaction's outcome: its notes, the summary `done`, and the receipt."""
     if as_json:
         print_json(outcome_json(outcome))
     for note in outcome.notes:
@@ -156,9 +153,18 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "", gives_id: bool = 
     elif not as_json:
         if done:
             print_text(done)
-        if outcome.transaction and (gives_id or is_verbose()):
-            receipt = f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}"
-            console.print(receipt, style="dim", soft_wrap=True)
+        print_receipt(outcome, gives_id=gives_id)
+
+
+def print_receipt(outcome: Outcome, *, gives_id: bool = False) -> None:
+    """With `--verbose`, print an accepted transaction's height and id.
+
+    With `gives_id`, that id also names something new, such as a job. Scripts read it from this line, which is therefore
+    always printed.
+    """
+    if outcome.transaction and (gives_id or is_verbose()):
+        receipt = f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}"
+        console.print(receipt, style="dim", soft_wrap=True)
 
 
 def require_confirmation(question: Question, *, yes: bool, json: bool) -> None:

@@ -62,7 +62,7 @@ _PANELS: dict[str, dict[str, tuple[str, str]]] = {
         "privacy": ("consent.privacy", "Limit what training and statistics may reveal about your data."),
     },
     "Monitor": {
-        "status": ("admin.status", "Show the ledger height, peers and training progress."),
+        "status": ("admin.status", "Show who is online, what is running, and what waits for you."),
         "doctor": ("admin.doctor", "Diagnose problems and suggest fixes."),
         "web": ("admin.web", "Print a login link for this member's web dashboard."),
     },

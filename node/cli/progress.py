@@ -41,11 +41,18 @@ def item_bar(label: str, *, quiet: bool = False) -> AbstractContextManager[Calla
     return _bar(label, (MofNCompleteColumn(), TimeElapsedColumn()), quiet)
 
 
+def progress_display(*columns: ProgressColumn, quiet: bool) -> Progress:
+    """A labelled bar that only a terminal shows, and that disappears, so that the result is the first line."""
+    is_hidden = quiet or not console.is_terminal
+    label = text_column("{task.description}")
+    return Progress(label, BarColumn(), *columns, console=console, disable=is_hidden, transient=True)
+
+
 @contextmanager
 def _bar(
     label: str, columns: tuple[ProgressColumn, ...], quiet: bool, *, has_total: bool = True
 ) -> Iterator[Callable[[int, int], None]]:
-    progress = Progress(text_column("{task.description}"), BarColumn(), *columns, console=console, disable=quiet)
+    progress = progress_display(*columns, quiet=quiet)
     task = progress.add_task(label, total=None)
 
     def update(done: int, total: int) -> None:

@@ -164,7 +164,7 @@ def test_status_and_what_belongs_to_the_owner_alone(pair):
     assert [peer.keys() >= {"org", "connected", "height"} for peer in status["peers"]] == [True]
     assert (status["peers"][0]["org"], status["peers"][0]["connected"]) == ("west", True)
     assert status["pid"] == pair.daemons["east"].pid
-    assert "west" in pair.lepton("east", "status").stdout
+    assert "west" in pair.lepton("east", "status", "--verbose").stdout
     # A call that was just answered may still be closing; it has the same address.
     (socket,) = {found.laddr for found in psutil.Process(status["pid"]).net_connections("unix") if found.laddr}
     for path, mode in ((folder, 0o700), (socket, 0o600)):

@@ -36,6 +36,7 @@ async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, to
         await site.same_head()
         code, whole = doctor(tools, site.folder("ada"))
         shown = tools.lepton("--dir", site.folder("ada"), "status").stdout
+        details = tools.lepton("--dir", site.folder("ada"), "status", "--verbose").stdout
 
         site.kill("cid")
         site.kill("dot")
@@ -43,12 +44,16 @@ async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, to
             await client.submit("sharing", "register", encode(Register("second", Digest(b"2" * 32))), wait_s=None)
         await site.until(lambda ss: ss["ada"]["round"] >= 1, "a round without quorum", 60, orgs=["ada"])
         blocked_code, blocked = doctor(tools, site.folder("ada"))
+        shown_blocked = tools.lepton("--dir", site.folder("ada"), "status").stdout
     finally:
         site.stop()
 
     assert (code, whole["healthy"]) == (HEALTHY, True), whole["findings"]
     assert [line for line in said(whole, "device", "ok") + said(whole, "device", "warning") if "shell" not in line]
-    assert all(words in shown for words in ("4 (quorum 3, 4 connected)", "bob", "outbound"))
+    assert shown.startswith("ada in network doctor: 4 of 4 online. ")
+    assert [words in shown for words in ("state root", "outbound")] == [False, False]
+    assert all(words in details for words in ("3 of 4 members", "state root", "bob", "outbound"))
+    assert "Not connected to: cid, dot. To find the cause, run: lepton doctor\nNo quorum: " in shown_blocked
     assert (blocked_code, blocked["healthy"]) == (PROBLEMS, False)
     (problem,) = [found for found in blocked["findings"] if found["severity"] == "problem"]
     assert problem["area"] == "quorum"

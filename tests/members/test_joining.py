@@ -4,6 +4,8 @@ import asyncio
 import shutil
 
 import pytest
+from structlog.testing import capture_logs
+from typer.testing import CliRunner
 
 from node.api import Member
 from node.app.folder.creation import LOOPBACK, create_member
@@ -14,6 +16,7 @@ from node.app.formats.invites import InviteError, code_of
 from node.app.practice.processes import wipe
 from node.base.ports import LinkError
 from node.base.types import Parameters
+from node.cli.main import lepton
 from node.engine.sync import Terms
 from node.testing.cluster import Cluster
 from tests.tools.invites import add_blocks, admit, apply, grow_to, inviting, leave, until_voting, voters
@@ -80,6 +83,36 @@ async def test_newcomer_joins_pruned_members_by_a_snapshot(blocks_after_invite):
 
         assert west.up.store.chain.base() >= newest
         assert west.up.engine.conduct("east") is None
+
+
+async def network_command(member, name):
+    result = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(member.folder.root), "network", name])
+    assert result.exit_code == 0, result.exception
+    return result.output
+
+
+@pytest.mark.tier("release")
+async def test_lists_and_log_follow_an_admission_and_a_departure():
+    async with Cluster(["north"], network="memory", parameters=QUICK_ROUNDS) as cluster:
+        async with inviting(cluster, "north") as invite:
+            for org in ("east", "west"):
+                await apply(cluster, org, invite)
+            with capture_logs() as logs:
+                west = await cluster.restart("west")
+                await cluster.until(lambda: "0 of 1 votes" in status(west)["admission"])
+                await admit(cluster, "east", by=["north"])
+                await cluster.restart("east")
+                await until_voting(cluster, "north", "east")
+                await cluster.until(lambda: "0 of 2 votes" in status(west)["admission"])
+        applicants = await network_command(cluster["north"], "applicants")
+        await leave(cluster, "east")
+        members = await network_command(cluster["north"], "members")
+
+    notes = [entry["note"] for entry in logs if (entry["event"], entry.get("org")) == ("admission", "west")]
+    assert sum("0 of" in note for note in notes) == 1
+    assert applicants.startswith("Waiting for admission: 1 applicant.")
+    assert ["│ west" in applicants, "│ east" in applicants] == [True, False]
+    assert "east │ former member" in " ".join(members.split())
 
 
 async def test_applicant_follows_the_votes_and_joins_although_its_inviter_vanishes():

@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from node.api import InvalidArgument
+from node.api import InvalidArgument, Member
+from node.api.datasets.versions import warn_of_outdated
 from node.app.daemon.linkages.data import LinkageData
 from node.base.messages import has_code
 from tests.tools.linkage_members import BANK, INSURER, id_of
@@ -19,6 +20,10 @@ async def test_relink_resumes_and_waits_for_the_partner(tmp_path, monkeypatch):
         await net.until(first, "done")
         await scene.join()
         await scene.add(BANK, range(58, 62))
+        notices = []
+        async with Member(net.cluster[BANK].folder.root, say=notices.append) as member:
+            await warn_of_outdated(member._session, None)
+        assert [notice.code for notice in notices] == ["relinks-needed"], "one warning, because one command updates all"
         with pytest.raises(InvalidArgument, match=r"cannot rebuild keys: .* rebuild --relink"):
             await bank.data.rebuild()
         assert len(await bank.linkages.list()) == 1

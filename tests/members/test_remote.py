@@ -80,7 +80,7 @@ async def test_an_analyst_and_an_approver_run_a_study_with_the_suggested_command
         proposed = await command(*suggestion(drafted, "propose"))
         approve = [*suggestion(proposed, "approve")[:-1], "patients"]
         assert "needs the role approver" in await command(*approve, "--yes", fails=True)
-        assert "waits for you" in await command("status", LEPTON_REMOTE=url, **approver)
+        assert "One study waits for you." in await command("status", LEPTON_REMOTE=url, **approver)
         assert "add --yes" in await command(*approve, fails=True, **approver)
         await command(*approve, "--yes", **approver)
         glm = ("stats", "glm", "disease ~ age", "--family", "binomial", "--out", "fit.html", "--out", "fit.json")

@@ -12,7 +12,7 @@ from node.app.admin.daemon_status import daemon_info
 from node.app.daemon.metrics import _quality
 from node.app.folder.program_files import job_outputs
 from node.app.text.disclosures import LEARN_HISTOGRAMS
-from node.cli.admin.status import _status_rows
+from node.cli.admin.status import _activity_rows
 from node.cli.jobs.boosting import print_losses
 from node.cli.jobs.terms import print_job
 from node.cli.jobs.watch import _watch_until_ended
@@ -80,7 +80,7 @@ async def test_every_view_counts_boosting_rounds_and_has_one_model(tmp_path, cap
     for text in (f"boosting round {trained} of 300", "done: stopped early", "final model on your", COLUMN):
         assert text in printed
 
-    row = dict(_status_rows(status | {"job": id_}, daemon_info(status)))["job"]
+    row = dict(_activity_rows(status | {"job": id_}, daemon_info(status)))["job"]
     assert f"boosting round {trained} of 300" in row
 
     assert all("<h1>" in each and COLUMN not in each for each in pages)

@@ -9,7 +9,6 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import Member
-from node.app.admin.daemon_status import daemon_info
 from node.app.admin.doctor import examine, gather
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles
@@ -18,8 +17,8 @@ from node.app.folder.settings import Settings, write_settings
 from node.app.folder.users import Users
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
-from node.cli.admin.status import _status_rows
 from node.cli.main import lepton
+from node.cli.status_summary import print_status
 from node.edge.rpc import DaemonUnreachable
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
@@ -196,15 +195,21 @@ async def test_data_that_a_restored_vault_lacks_is_reported_until_it_is_added_ag
         assert await reported() == ([], [])
 
 
-async def test_the_status_of_a_member_that_is_catching_up_omits_the_members_of_an_earlier_height():
+async def test_the_status_of_a_member_that_is_catching_up_omits_the_members_of_an_earlier_height(capsys):
     async with Cluster(2, network="memory") as cluster:
         status = cluster[M1].up.backend.status()
     stale = status | {"height": status["agreement"]["height"] + 66, "silent_because": "the vote log is missing"}
 
-    current, behind = (dict(_status_rows(one, daemon_info(one))) for one in (status, stale))
+    capsys.readouterr()
 
-    assert "members" in current
-    assert (behind.get("members"), behind["consensus"]) == (None, "catching up")
+    for one in (status, stale):
+        print_status(one, problems=[], waiting=None, others=[], advice="")
+
+    headlines = [line.partition(": ")[2] for line in capsys.readouterr().out.splitlines()]
+    assert headlines == [
+        "2 of 2 online.",
+        "Catching up.",
+    ]
 
 
 async def test_a_restored_member_voids_its_links_and_pauses_until_a_new_block():

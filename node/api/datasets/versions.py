@@ -138,7 +138,7 @@ async def warn_of_outdated(session: Session, sources: Collection[str] | None) ->
         if sources is not None:
             derived = derivations.lineage.descendants([session.full_name(name) for name in sources])
             outdated = [data for data in outdated if data in derived]
-        return [derivations.warning(data) for data in outdated]
+        return derivations.warnings(outdated)
 
     for warning in await run_in_thread(warnings):
         session.say(warning)

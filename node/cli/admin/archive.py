@@ -29,6 +29,7 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.text.timestamps import iso
 from node.cli.basics import CommandError, Json, console, print_json, print_text, sanitize
 from node.cli.common import prompt_passphrase
+from node.cli.verbose import is_verbose
 from node.edge.storage import read_passphrase
 
 DEFECTS_SHOWN_MAX = 50
@@ -158,8 +159,8 @@ def _print_backup(verdict: Verdict, deleted: list[Path], *, json: bool) -> None:
         print_json({**_verdict_json(verdict), "bytes": size_bytes, "deleted": list(map(str, deleted))})
         return
     summary = verdict.summary
-    ledger = _describe_ledger(summary, verdict.defects)
-    print_text(f"Backed up {summary.org} {ledger} to {verdict.file} ({format_bytes(size_bytes)}).")
+    contents = " ".join([summary.org, *_ledger_remarks(summary, verdict.defects)])
+    print_text(f"Backed up {contents} to {verdict.file} ({format_bytes(size_bytes)}).")
     for path in deleted:
         print_text(f"Deleted {path}.")
     _print_outside(summary)
@@ -225,12 +226,13 @@ def _working(json: bool) -> Iterator[Callable[[int], None]]:
 
 
 def _describe(summary: Summary, defects: tuple[Defect, ...]) -> str:
-    return _line(f"{summary.org} as of {iso(summary.time_ms)}, {_describe_ledger(summary, defects)}")
+    return _line(", ".join([f"{summary.org} as of {iso(summary.time_ms)}", *_ledger_remarks(summary, defects)]))
 
 
-def _describe_ledger(summary: Summary, defects: tuple[Defect, ...]) -> str:
-    is_damaged = any(defect.file == LEDGER for defect in defects)
-    return "without a usable ledger" if is_damaged else f"at height {summary.height}"
+def _ledger_remarks(summary: Summary, defects: tuple[Defect, ...]) -> list[str]:
+    if any(defect.file == LEDGER for defect in defects):
+        return ["without a usable ledger"]
+    return [f"at height {summary.height}"] if is_verbose() else []
 
 
 def _remedies(defects: tuple[Defect, ...]) -> str:

@@ -1,27 +1,23 @@
-"""`lepton status`: show the ledger height, peers and training progress."""
+"""`lepton status`: show who is online, what is running, and what waits for the user."""
 
 import time
-from dataclasses import replace
-from typing import Final
 
 import typer
 from rich.table import Table
 
 from node.app.admin.daemon_status import DaemonInfo, PeerInfo, daemon_info
 from node.app.jobs.progress import pooled_losses
-from node.app.text.member_lists import LISTED_MAX
 from node.app.text.units import counted
 from node.base.messages import Message
-from node.cli.basics import Json, console, print_json, print_table, print_text, progress_lines, sanitize
+from node.cli.basics import Json, console, print_json, progress_lines, sanitize, suggest
 from node.cli.daemon import call_daemon, remote_status
 from node.cli.findings import finding_rows
 from node.cli.inbox import inbox_rows
 from node.cli.jobs.status import NOT_AN_OUTAGE
+from node.cli.status_summary import LAG_BLOCKS_MAX, Row, print_status, voters_of
+from node.cli.verbose import is_verbose
 from node.edge.rpc import DaemonRefused, OperatorClient
 from node.edge.rpc.shapes import Status
-
-LAG_BLOCKS_MAX: Final = 3
-"""A peer's height is as it last announced it, so one that is in sync can seem a few blocks behind."""
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -30,7 +26,10 @@ def add_to(lepton: typer.Typer) -> None:
 
 
 def status(context: typer.Context, json: Json = False) -> None:
-    """Show the ledger height, peers and training progress.
+    """Show who is online, what is running, and what waits for you.
+
+    With --verbose, it also shows the ledger's height and hashes, the protocol version, the daemon's process, and the
+    connection to each peer.
 
     Example: lepton status --json
     """
@@ -42,56 +41,41 @@ def status(context: typer.Context, json: Json = False) -> None:
         return
     report, waiting = call_daemon(context.obj, _status_and_waiting_rows)
     daemon = daemon_info(dict(report))
-    if daemon.admission is not None:
-        # The ledger and the peers say nothing yet: the members refuse this organisation's connections.
-        rows = [("admission", daemon.admission), *finding_rows(report), _daemon_row(report)]
-        print_table(f"{report['org']} and network {report['network']}", ["", ""], rows)
-        return
-    rows = [*_status_rows(report, daemon), *finding_rows(report), *waiting]
-    print_table(f"{report['org']} in network {report['network']}", ["", ""], rows)
-    if daemon.peers:
-        _print_peers(daemon)
+    problems = [*finding_rows(report), *_problem_rows(report, daemon)]
+    if isinstance(waiting, DaemonRefused):
+        problems.append(("waiting decisions", str(waiting)))
+        waiting = None
+    others = _activity_rows(report, daemon)
+    # Before the admission, the ledger and the peers say nothing: the members refuse this organisation's connections.
+    shows_network = is_verbose() and daemon.admission is None
+    if shows_network:
+        others += _ledger_rows(report, daemon)
+    if is_verbose():
+        others += _daemon_rows(report)
+    advice = f"To find the cause, run: {suggest('doctor')}"
+    print_status(report, problems=problems, waiting=waiting, others=others, advice=advice)
+    if shows_network and daemon.peers:
+        console.print(peers_table(daemon))
 
 
-async def _status_and_waiting_rows(client: OperatorClient) -> tuple[Status, list[tuple[str, str]]]:
+async def _status_and_waiting_rows(client: OperatorClient) -> tuple[Status, list[Row] | DaemonRefused | None]:
     report = await client.status()
+    if report.get("admission") is not None:
+        return report, None
     try:
         return report, inbox_rows(await client.inbox())
     except DaemonRefused as refusal:
         # The daemon has not been restarted since an upgrade.
-        return report, [("waiting decisions", str(refusal))]
+        return report, refusal
 
 
-def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
-    age_s = max(0, time.time_ns() // 1_000_000 - status["head_time_ms"]) // 1000
-    rows = [
-        ("chain", status["chain"]),
-        ("height", f"{status['height']:,} (last block {age_s:,} s ago)"),
-        ("head", status["head_digest"]),
-        ("state root", status["state_root"]),
-        ("protocol", f"version {status['protocol']}"),
-    ]
-    consensus = daemon.agreement
-    if daemon.download is not None:
-        rows.append(("catching up", daemon.download))
-    elif consensus is not None and daemon.silent_because is not None and consensus.height <= status["height"]:
-        # The members of an earlier height may not be today's.
-        rows.append(("consensus", "catching up"))
-    elif consensus is not None:
-        connected = {peer.org for peer in daemon.peers if peer.connected} | {status["org"]}
-        present = len(connected & set(consensus.members))
-        rows.append(("members", f"{len(consensus.members)} (quorum {consensus.quorum}, {present} connected)"))
-        activity = (
-            f"height {consensus.height:,}, round {consensus.round}, proposer {consensus.proposer}"
-            if consensus.wanted
-            else "idle"
-        )
-        rows.append(("consensus", activity))
-    rows.append(("pending", counted(status["pending"], "transaction")))
-    # A daemon of an older release reports neither.
-    rows += [
-        ("pending", f"{each['what']}: in force here, not on the ledger yet") for each in status.get("withdrawals", ())
-    ]
+def _problem_rows(status: Status, daemon: DaemonInfo) -> list[Row]:
+    """What keeps this member from working. A daemon of an older release lacks some of the keys."""
+    if daemon.admission is not None:
+        return []
+    rows = [("not voting", why) for why in (daemon.silent_because, daemon.unfit_because) if why is not None]
+    if daemon.halted:
+        rows.append(("halted", f"To resume, run: {suggest('halt-at')} --off"))
     if permits_error := status.get("permits_error"):
         rows.append(("permits", permits_error))
     if paused := status.get("paused_because"):
@@ -102,56 +86,80 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
             "the new version of {name}; repeat your last {lepton data exclude} with the same arguments", name=name
         )
         rows.append(("not registered", advice))
-    rows += [("keep until", sanitize(each["what"])) for each in status.get("purge_notices", ())]
     rows += [("cannot notify", error) for error in status.get("notification_errors", ())]
-    if status["job"] is not None:
-        loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"
-        doing = f"training round {status['training_round']}, {status['phase']}{loss}"
-        if status["job"] == status["worked_on"] and (boosting := status.get("boosting")):
-            count = f"boosting round {boosting['rounds'] or 0} of {boosting['rounds_max']}"
-            doing = ", ".join(filter(None, (count, boosting["stage"], pooled_losses(boosting))))
-        rows.append(("job", f"{status['job'][:16]}, {doing}"))
-        if working := progress_lines(status):
-            rows.append(("progress", "\n".join(working)))
-    # A daemon of an older release doesn't report it.
-    if device := status.get("device"):
-        rows.append(("device", sanitize(device)))
     job_id = (status["worked_on"] or "")[:16]
-    rows += [("note", sanitize(f"job {job_id}: {note}")) for note in status["notes"]]
     if status.get("fails_everywhere"):
         rows.append(("failing", f"job {job_id}: Training failed at every participant. {NOT_AN_OUTAGE}"))
     if status["trouble"]:
         rows.append(("error", f"job {job_id}: {status['trouble']}"))
     shown = status["worked_on"] if status["trouble"] else None
     rows += [("error", f"job {id_[:16]}: {why}") for id_, why in daemon.failing_jobs.items() if id_ != shown]
-    if daemon.silent_because is not None:
-        rows.append(("not voting", daemon.silent_because))
-    if daemon.unfit_because is not None:
-        rows.append(("not voting", daemon.unfit_because))
-    if daemon.halt_at is not None:
-        rows.append(("halt height", f"{daemon.halt_at:,}"))
-    rows.append(_daemon_row(status))
     return rows
 
 
-def _daemon_row(status: Status) -> tuple[str, str]:
+def _activity_rows(status: Status, daemon: DaemonInfo) -> list[Row]:
+    """What this member is doing, or will do."""
+    if daemon.admission is not None:
+        return [("admission", daemon.admission)]
+    rows = []
+    if daemon.download is not None:
+        rows.append(("catching up", daemon.download))
+    if status["job"] is not None:
+        rows.append(("job", f"{status['job'][:16]}, {_training_progress(status)}"))
+        if working := progress_lines(status):
+            rows.append(("progress", "\n".join(working)))
+    job_id = (status["worked_on"] or "")[:16]
+    rows += [("note", sanitize(f"job {job_id}: {note}")) for note in status["notes"]]
+    rows += [
+        ("pending", f"{each['what']}: in force here, not on the ledger yet") for each in status.get("withdrawals", ())
+    ]
+    rows += [("keep until", sanitize(each["what"])) for each in status.get("purge_notices", ())]
+    if daemon.halt_at is not None:
+        rows.append(("halt height", f"{daemon.halt_at:,}"))
+    return rows
+
+
+def _training_progress(status: Status) -> str:
+    if status["job"] == status["worked_on"] and (boosting := status.get("boosting")):
+        count = f"boosting round {boosting['rounds'] or 0} of {boosting['rounds_max']}"
+        return ", ".join(filter(None, (count, boosting["stage"], pooled_losses(boosting))))
+    phase = f", {status['phase']}" if is_verbose() else ""
+    loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"
+    return f"training round {status['training_round']}{phase}{loss}"
+
+
+def _ledger_rows(status: Status, daemon: DaemonInfo) -> list[Row]:
+    age_s = max(0, time.time_ns() // 1_000_000 - status["head_time_ms"]) // 1000
+    rows = [
+        ("chain", status["chain"]),
+        ("height", f"{status['height']:,} (last block {age_s:,} s ago)"),
+        ("head", status["head_digest"]),
+        ("state root", status["state_root"]),
+        ("protocol", f"version {status['protocol']}"),
+    ]
+    consensus = daemon.agreement
+    if consensus is not None and voters_of(status):
+        rows.append(("quorum", f"{consensus.quorum} of {len(consensus.members)} members"))
+        activity = (
+            f"height {consensus.height:,}, round {consensus.round}, proposer {consensus.proposer}"
+            if consensus.wanted
+            else "idle"
+        )
+        rows.append(("consensus", activity))
+    rows.append(("pending", counted(status["pending"], "transaction")))
+    return rows
+
+
+def _daemon_rows(status: Status) -> list[Row]:
     usage = (
         f"{status['memory_mb']:.0f} MB, {status['open_files']} open files, "
         f"{status['tasks']} tasks, {status['calls']} calls"
     )
-    return "daemon", f"version {status['version']}, pid {status['pid']}, up {status['uptime_s']:,.0f} s; {usage}"
-
-
-def _print_peers(daemon: DaemonInfo) -> None:
-    """Of many peers, print only those that are offline or behind."""
-    if len(daemon.peers) <= LISTED_MAX:
-        console.print(peers_table(daemon))
-        return
-    lagging = tuple(peer for peer in daemon.peers if not peer.connected or _is_behind(peer, daemon))
-    if lagging:
-        console.print(peers_table(replace(daemon, peers=lagging)))
-    others = len(daemon.peers) - len(lagging)
-    print_text(f"{others} of {len(daemon.peers)} peers are connected and in sync. To list all, run: lepton doctor")
+    rows = [("daemon", f"version {status['version']}, pid {status['pid']}, up {status['uptime_s']:,.0f} s; {usage}")]
+    # A daemon of an older release doesn't report it.
+    if device := status.get("device"):
+        rows.append(("device", sanitize(device)))
+    return rows
 
 
 def _is_behind(peer: PeerInfo, daemon: DaemonInfo) -> bool:

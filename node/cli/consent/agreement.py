@@ -164,7 +164,7 @@ def sign(
     if signed["missing"]:
         console.print(f"The agreement is not in force yet. Waiting for: {', '.join(signed['missing'])}.")
     else:
-        console.print(f"The agreement is {signed['state']}")
+        console.print(f"The agreement is {signed['state']}.")
 
 
 @commands.command()

@@ -5,14 +5,14 @@ from contextlib import contextmanager
 from typing import Annotated, Any
 
 import typer
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TimeElapsedColumn
+from rich.progress import MofNCompleteColumn, Progress, TaskID, TimeElapsedColumn
 
 from node.api import Member
 from node.api.shapes import Arrival
-from node.app.text.terminal import text_column
 from node.app.text.units import counted
 from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, console, print_json, print_table
 from node.cli.common import call_member, publish
+from node.cli.progress import progress_display
 
 Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]
 Version = Annotated[
@@ -145,8 +145,7 @@ def _state(download: Arrival) -> str:
 
 @contextmanager
 def _bar(quiet: bool) -> Iterator[tuple[Progress, TaskID]]:
-    columns = (text_column("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
-    with Progress(*columns, console=console, disable=quiet) as bar:
+    with progress_display(MofNCompleteColumn(), TimeElapsedColumn(), quiet=quiet) as bar:
         yield bar, bar.add_task("waiting", total=None)
 
 

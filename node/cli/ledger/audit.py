@@ -116,9 +116,9 @@ def _report_agreement(context: typer.Context, agreement: str, out: Path | None, 
     if json:
         print_json(statement)
         return
-    show_statement(statement)
     if out is not None:
         print_text(f"Exported to {out}. To verify it, run: lepton verify {out} --genesis genesis.json")
+    show_statement(statement)
 
 
 def _read_ledger(ledger: "Ledger", subject: dict[str, str], *, is_quiet: bool) -> Iterator[Audit]:

@@ -126,8 +126,8 @@ def _show_verified_statement(statement: dict[str, Any], *, as_json: bool) -> Non
     if as_json:
         print_json({"holds": True, **statement})
         return
-    show_statement(statement)
     print_text("The statement is valid: all of it follows from records that the network's members signed.")
+    show_statement(statement)
 
 
 def _what_is_proven(proof: Proof) -> str:

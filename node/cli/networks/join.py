@@ -12,10 +12,12 @@ import typer
 
 from node.api import Member
 from node.api.joining import DISCOVERY_S, Joined, is_on_this_machine, loopback_error
+from node.app.daemon.applicants import not_admitted
 from node.app.folder.endpoints import endpoints_for
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, read_settings
 from node.app.formats.invites import DAYS_MAX, code_of, parse_invite
+from node.app.text.units import counted
 from node.base.codec import encode
 from node.base.types import Card
 from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
@@ -31,6 +33,8 @@ from node.cli.networks.newcomer import (
     ask,
     ask_for_address,
 )
+from node.cli.verbose import is_verbose
+from node.edge.rpc import DaemonUnreachable
 from node.edge.storage import read_card, readable_card
 from node.edge.transport import Router, show_card
 
@@ -118,7 +122,9 @@ def join(
 
 
 def _print_joined(joined: Joined, to_start: Path | None) -> None:
-    network = f"network {sanitize(joined.network, keep_newlines=False)}, chain {joined.chain}"
+    network = f"network {sanitize(joined.network, keep_newlines=False)}"
+    if is_verbose():
+        network += f", chain {joined.chain}"
     if joined.is_member:
         print_text(f"Stored the current members of {network}. You are one of them, so no vote is needed.")
         next_step = "Unless it is running, start the daemon, which downloads the ledger"
@@ -160,9 +166,10 @@ def discover(
 
 
 def applicants(context: typer.Context, json: Json = False) -> None:
-    """List the organisations that have applied to this member.
+    """List the organisations that have applied to this member, and wait for admission.
 
-    Verify an applicant's code over another channel, such as a phone call, then run `lepton network admit NAME`.
+    Verify an applicant's code over another channel, such as a phone call, then run `lepton network admit NAME`. With
+    --json, the list also has those that were admitted.
 
     Example: lepton network applicants
     """
@@ -181,6 +188,14 @@ def applicants(context: typer.Context, json: Json = False) -> None:
             ]
         )
         return
+    try:
+        waiting = not_admitted(waiting, call_member(context.obj, lambda member: member.network.members()))
+    except DaemonUnreachable:
+        if waiting:
+            print_note("The daemon is not running, so this list may have applicants that were already admitted.")
+    if not waiting:
+        print_text("No applicant waits for admission.")
+        return
     rows = [
         (
             applicant.card.body.org,
@@ -190,9 +205,9 @@ def applicants(context: typer.Context, json: Json = False) -> None:
         )
         for applicant in waiting
     ]
-    print_table("Applicants", ["organisation", "code", "received (UTC)", "card"], rows)
-    if rows:
-        print_text("Verify the code with the applicant, then run: lepton network admit NAME")
+    print_text(f"Waiting for admission: {counted(len(rows), 'applicant')}.")
+    print_text("Verify each code with the applicant, then run: lepton network admit NAME")
+    print_table("", ["organisation", "code", "received (UTC)", "card"], rows)
 
 
 def send_card(root: Path, card: Card, to: str, member: Path) -> str:

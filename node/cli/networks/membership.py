@@ -1,7 +1,7 @@
 """The `lepton network` commands that show the membership and vote on changes to it."""
 
 import shutil
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Annotated
 
@@ -14,12 +14,16 @@ from node.app.folder.settings import Folder
 from node.app.text.units import counted
 from node.base.messages import Message
 from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_note, print_table, print_text
-from node.cli.common import call_member, outcome_json, publish, report
+from node.cli.common import call_member, outcome_json, print_receipt, publish, report
 from node.cli.networks.join import send_card
+from node.cli.verbose import is_verbose
 from node.edge.storage import read_card, readable_card
 from node.ledger import protocol
 
-PASSED = "The motion passed. It takes effect within two blocks."
+PASSED = "The motion passed."
+STATES = {"removed": "former member"}
+"""The ledger has one state for a member that has left and one that was removed."""
+CHANGES = {"removed": "leaves"}
 
 Organisation = Annotated[str, typer.Argument(help="The organisation's name.")]
 MotionId = Annotated[str, typer.Argument(help="The motion's id or a prefix of it, from `lepton network motions`.")]
@@ -242,10 +246,11 @@ def leave(
 
 
 def members(context: typer.Context, json: Json = False) -> None:
-    """List the members and their keys.
+    """List the members.
 
     Also shows open motions, pending changes, members that signed conflicting messages, and the roster's code. Members
     that have the same code have the same genesis file, and the same names and organisation keys on their ledgers.
+    With --verbose, it also shows each member's node key and card number, and the ledger's heights.
 
     Example: lepton network members
     """
@@ -259,25 +264,13 @@ def members(context: typer.Context, json: Json = False) -> None:
         return
     if waiting := status.get("admission") or status.get("download"):
         print_note(f"{waiting} This list may be out of date.")
-    rows = [
-        (
-            m["org"],
-            m["state"],
-            m["since"],
-            m["sequence"],
-            m["node_key"][:16],
-            m["tls_until"] + (" (expired)" if m["tls_over"] else ""),
-        )
-        for m in membership["members"]
-    ]
-    title = f"Members at height {membership['height']}, quorum {membership['quorum']}"
-    print_table(title, ["organisation", "state", "since height", "card", "node key", "TLS expiry"], rows)
+    _print_members(membership)
     if contacts := [(m["org"], m["contact"]) for m in membership["members"] if m.get("contact")]:
         print_table("Contacts", ["organisation", "contact"], contacts)
     _print_motions(membership)
     if membership["waiting"]:
-        changes = [(w["org"], w["change"], w["accepted"]) for w in membership["waiting"]]
-        print_table("Pending changes", ["organisation", "change", "accepted at height"], changes)
+        changes = [(w["org"], CHANGES.get(w["change"], w["change"]), w["accepted"]) for w in membership["waiting"]]
+        _print_with_details("Pending changes", ["organisation", "change"], ["accepted at height"], changes)
     if membership["faults"]:
         faults = [
             (f["org"], f"two {f['signed_twice']}s", f"{f['height']} / {f['round']}", f["reporter"], f["time"])
@@ -314,9 +307,34 @@ def motions(context: typer.Context, json: Json = False) -> None:
     if json:
         print_json(membership["motions"])
     elif membership["motions"]:
+        print_text(f"{counted(len(membership['motions']), 'open motion')}. To vote, run: lepton network support MOTION")
         _print_motions(membership)
     else:
         print_text("No open motions.")
+
+
+def _print_members(membership: Membership) -> None:
+    voters = sum(m["votes"] for m in membership["members"])
+    print_text(f"{counted(voters, 'voting member')}. Decisions need {membership['quorum']}.")
+    rows = [
+        (
+            m["org"],
+            STATES.get(m["state"], m["state"]),
+            m["tls_until"] + (" (expired)" if m["tls_over"] else ""),
+            m["since"],
+            m["sequence"],
+            m["node_key"][:16],
+        )
+        for m in membership["members"]
+    ]
+    title = f"Members at height {membership['height']}" if is_verbose() else ""
+    _print_with_details(title, ["organisation", "state", "TLS expiry"], ["since height", "card", "node key"], rows)
+
+
+def _print_with_details(title: str, columns: list[str], details: list[str], rows: Sequence[Sequence[object]]) -> None:
+    """Print a table whose last columns, `details`, need `--verbose`."""
+    shown = columns + details if is_verbose() else columns
+    print_table(title, shown, [row[: len(shown)] for row in rows])
 
 
 def _print_motions(membership: Membership) -> None:
@@ -354,21 +372,23 @@ def _vote(
 def _vote_together(context: typer.Context, cast: Callable[[Member], Awaitable[list[Vote]]], *, as_json: bool) -> None:
     """Cast one or more votes, and print the roster if they have changed it."""
 
-    async def cast_and_compare(member: Member) -> tuple[list[Vote], Roster | None]:
+    async def cast_between_rosters(member: Member) -> tuple[Roster | None, list[Vote], Roster | None]:
         before = (await member.status()).get("roster")
         votes = await cast(member)
-        after = (await member.status()).get("roster")
-        return votes, None if after == before else after
+        return before, votes, (await member.status()).get("roster")
 
-    votes, roster = call_member(context.obj, cast_and_compare, json=as_json)
+    before, votes, after = call_member(context.obj, cast_between_rosters, json=as_json)
     if len(votes) == 1:
         _print_vote(votes[0], as_json=as_json, passed=PASSED)
     elif as_json:
         print_json([outcome_json(vote.outcome) for vote in votes])
     else:
         _print_votes(votes)
-    if roster is not None and not as_json:
-        _print_roster(roster)
+    if as_json or after is None or after == before:
+        return
+    if before is not None and (admitted := [org for org in after["orgs"] if org not in before["orgs"]]):
+        print_text(f"Admitted {', '.join(admitted)}. A new member starts voting once it has downloaded the ledger.")
+    _print_roster(after)
 
 
 def _print_votes(votes: list[Vote]) -> None:
@@ -384,6 +404,8 @@ def _print_votes(votes: list[Vote]) -> None:
     if pending:
         ids = " ".join(motion["id"][:12] for motion in pending)
         print_text(f"Other members vote with: lepton network support {ids}")
+    for vote in votes:
+        print_receipt(vote.outcome)
 
 
 def _print_roster(roster: Roster) -> None:

@@ -4,11 +4,12 @@ from typing import Any
 
 from node.api import Member
 from node.api.remote import RemoteMember
-from node.app.text.member_lists import offline_members, some_of
-from node.cli.basics import MemberFolder, print_json, print_table, suggest
+from node.cli.basics import MemberFolder, print_json, suggest
 from node.cli.common import call_member
 from node.cli.findings import finding_rows
 from node.cli.inbox import inbox_rows
+from node.cli.status_summary import Row, print_status
+from node.cli.verbose import is_verbose
 
 
 def list_of(member: MemberFolder, topic: str) -> Any:
@@ -22,23 +23,30 @@ def show_status(member: MemberFolder, *, as_json: bool) -> None:
     if as_json:
         print_json(status)
         return
-    offline = {f"{org} (not connected)" for org in offline_members(status)}
-    connected = [peer["org"] for peer in status["peers"] if peer["connected"]]
+    user_rows, waiting = call_member(member, _user_and_waiting_rows)
+    problems = finding_rows(status)
+    if status["halted"]:
+        problems.append(("halted", "this member's operator has paused it for an upgrade"))
     rows = [
-        ("server", f"{member.remote}, version {status['version']}"),
         ("admission", status.get("admission") or status.get("download")),
-        ("height", f"{status['height']:,}" + (" (halted)" if status["halted"] else "")),
-        ("protocol", f"version {status['protocol']}"),
-        ("peers", some_of([*sorted(offline), *connected])),
         ("job", status["job"] and f"{status['job'][:16]}, training round {status['training_round']}"),
         *(("keep until", notice["what"]) for notice in status.get("purge_notices", ())),
-        *finding_rows(status),
-        *call_member(member, _user_rows),
+        *user_rows,
     ]
-    print_table(f"{status['org']} in network {status['network']}", ["", ""], [row for row in rows if row[1]])
+    if is_verbose():
+        rows += [
+            ("server", f"{member.remote}, version {status['version']}"),
+            ("height", f"{status['height']:,}"),
+            ("protocol", f"version {status['protocol']}"),
+            ("peers", ", ".join(peer["org"] for peer in status["peers"] if peer["connected"])),
+        ]
+    others = [(label, text) for label, text in rows if text]
+    advice = "This member's operator can find the cause with: lepton doctor"
+    print_status(status, problems=problems, waiting=waiting, others=others, advice=advice)
 
 
-async def _user_rows(client: Member) -> list[tuple[str, str]]:
+async def _user_and_waiting_rows(client: Member) -> tuple[list[Row], list[Row] | None]:
+    """The second is None if the user's roles decide nothing."""
     assert isinstance(client, RemoteMember)
     user = await client.whoami()
     rows = [
@@ -46,16 +54,15 @@ async def _user_rows(client: Member) -> list[tuple[str, str]]:
         ("assigned to", ", ".join(id_[:8] for id_ in user["studies"])),
     ]
     if not {"member.waiting", "data.choices"} <= set(user["methods"]):
-        return rows
+        return rows, None
+    rows.append(("data sets", ", ".join((await client.data_choices())["data_sets"])))
     waiting = await client.waiting()
     if "inbox" in waiting:
-        rows += inbox_rows(waiting["inbox"])
-    else:
-        rows += await _older_server_rows(client, waiting, user["methods"])
-    return [*rows, ("data sets", ", ".join((await client.data_choices())["data_sets"]))]
+        return rows, inbox_rows(waiting["inbox"])
+    return rows, await _older_server_rows(client, waiting, user["methods"])
 
 
-async def _older_server_rows(client: RemoteMember, waiting: Any, methods: list[str]) -> list[tuple[str, str]]:
+async def _older_server_rows(client: RemoteMember, waiting: Any, methods: list[str]) -> list[Row]:
     """Servers up to 0.6.0 have no inbox, and only these kinds."""
     rows = []
     for kind, entries in (("study", waiting["studies"]), ("job", waiting["jobs"])):

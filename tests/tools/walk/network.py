@@ -67,15 +67,15 @@ class NetworkStory:
         self._launch(NEW)
         self._decide("admit", f"{NEW}/card.json")
         self._until_state(NEW, "member")
-        shell.run(NEW, "status", prints=["5 (quorum 4,"])
-        shell.run(FIRST, "network", "members", prints=[NEW, "quorum 4"])
+        shell.run(NEW, "status", "--verbose", prints=["of 5 online", "4 of 5 members"])
+        shell.run(FIRST, "network", "members", prints=[NEW, "5 voting members. Decisions need 4."])
 
     def _rotate(self) -> None:
         shell = self._shell
         shell.title("2. All four keys of a member are renewed, and its address: no restart, no pause")
         before = self._status(NEW)["pid"]
         for key in KEYS:
-            shell.run(NEW, "keys", "rotate", key, prints=["accepted"])
+            shell.run(NEW, "keys", "rotate", key, prints=["published the new card"])
             self._write(SECOND)
         port = self._listens(NEW).rpartition(":")[2]
         shell.run(NEW, "keys", "address", f"localhost:{port}")

@@ -42,7 +42,7 @@ def test_backup_check_and_restore(north, tmp_path):
     restored = run("--dir", "new", "restore", "backups/a", "--passphrase-file", "passphrase")
 
     assert (made["org"], made["height"], made["bytes"]) == ("north", 0, os.path.getsize("backups/a"))
-    assert checked.stdout == f"backups/a is intact: north as of {made['time']}, at height 0.\n"
+    assert checked.stdout == f"backups/a is intact: north as of {made['time']}.\n"
     assert not was_written
     assert f"Repeat what you did after {made['time']}" in restored.stdout
     assert (tmp_path / "new" / "card.json").read_bytes() == (north / "card.json").read_bytes()

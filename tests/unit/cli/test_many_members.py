@@ -1,10 +1,8 @@
 """With 64 members, displays summarize, and show first who is late or failing."""
 
 from node.api.stats import _waiting_for
-from node.app.admin.daemon_status import DaemonInfo, PeerInfo
 from node.app.jobs.terms import describe_weights
 from node.app.text.member_lists import some_of
-from node.cli.admin.status import _print_peers
 from node.cli.basics import progress_lines
 from node.cli.jobs.status import WAITING_POLLS
 from node.cli.jobs.watch import _cohort
@@ -17,17 +15,6 @@ def test_long_list_starts_with_the_urgent_members_and_counts_the_rest():
     assert some_of(ORGS[:8]) == ", ".join(ORGS[:8])
     assert some_of(ORGS[:9]) == f"{', '.join(ORGS[:7])} and 2 more"
     assert some_of(ORGS, first={"site63"}) == f"site63, {', '.join(ORGS[:6])} and 57 more"
-
-
-def test_status_lists_only_the_peers_that_are_offline_or_behind(capsys):
-    peers = [PeerInfo(org, True, 99) for org in ORGS[:61]]
-    peers += [PeerInfo("site61", True, 40), PeerInfo("site62", False, 100)]
-
-    _print_peers(DaemonInfo(100, 0, None, tuple(peers), {}, 7400, {}, "0.6.0", 93.0))
-
-    output = capsys.readouterr().out
-    assert [word for word in output.split() if word in ORGS] == ["site62", "site61"]
-    assert "61 of 63 peers are connected and in sync" in output
 
 
 def test_progress_groups_equal_messages_and_starts_with_the_straggler():

@@ -4,7 +4,7 @@ See docs/lineage.md. It reads the journal, the ledger and the vault's records, b
 Functions raise `OSError`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from node.app.consent.datasets.fetch_versions import latest_covered
@@ -76,6 +76,20 @@ class Derivations:
         if involved & self.stale_copies:
             return True
         return any(self.is_linked(each) and self.is_outdated(each) for each in involved)
+
+    def warnings(self, outdated: Sequence[str]) -> list[str]:
+        """Like `warning`, but with one message for all that the same command updates."""
+        own = [data for data in outdated if data not in self.stale_copies and not self.other_proposer(data)]
+        relinked = [data for data in own if self.needs_others(data)]
+        if len(relinked) < 2:
+            return [self.warning(data) for data in outdated]
+        shared = Message.warning(
+            "relinks-needed",
+            "{names} are out of date, because a source has changed. To repeat their linkages and fetches, run: "
+            "{lepton data rebuild} --relink",
+            names=", ".join(data.partition("/")[2] for data in relinked),
+        )
+        return [shared, *(self.warning(data) for data in outdated if data not in relinked)]
 
     def warning(self, data: str) -> str:
         """For a data set that is out of date. It names no source, because analysts may see it."""

@@ -75,7 +75,8 @@ class Admission(Capability):
         self._failures = 0
         """How often in a row the inviter has not answered."""
         self._ask_at_s = 0.0
-        self._logged: str | None = None
+        self._logged: tuple[bool, int | None] | None = None
+        """Whether the inviter was silent, and the votes, when the wait was last logged."""
         self._load()
 
     @property
@@ -236,9 +237,12 @@ class Admission(Capability):
 
     def _log_admission(self) -> None:
         note = self._waiting_note() if self._is_waiting() else None
-        if note == self._logged:
+        # Each admission of another applicant can change the votes that are needed, which is no news for this one.
+        counted = None if self._votes is None else self._votes.counted
+        news = None if note is None else (self._failures > 0, counted)
+        if news == self._logged:
             return
-        self._logged = note
+        self._logged = news
         self._log.info("admission", note=note or "Admitted. This member votes once it has caught up.")
 
 
