@@ -114,7 +114,9 @@ async def test_a_failed_item_runs_at_another_member_up_to_three_times(members, f
 )
 async def test_a_program_is_broken_only_if_items_across_the_list_fail(members, bad, options, state, done):
     withdraw(members, "bob")
-    members.start("ada", Machine("ada", World(bad=range(bad))))
+    # A task whose items all end before the probe does is done. An item that hangs, and is not probed, prevents that.
+    hung = [38] if state == "stopped" else []
+    members.start("ada", Machine("ada", World(bad=range(bad), hung=hung)))
 
     end = await members.result(members.propose(40, version=2, **options))
 
