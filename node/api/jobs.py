@@ -127,6 +127,8 @@ class Jobs:
         time: str | None = None,
         horizon: str | float | None = None,
         known: Sequence[str] = (),
+        naive: str | None = None,
+        smallest_unit: float | None = None,
         schema: str = "",
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
@@ -145,6 +147,8 @@ class Jobs:
             time: The column of dates, or the counter, by which history features are computed.
             horizon: How far ahead to forecast, such as `"24h"`, or a number for a counter. Needs `time`.
             known: The columns that are known in advance, which a forecast doesn't lag.
+            naive: The rule that a forecast corrects: `"last"`, or one like `"seasonal=7d"` or `"mean=28d"`.
+            smallest_unit: The label's smallest change. Both are chosen from the rows, except for a private job.
             schema: A schema file or registered schema, used if `table` is None.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: `COLUMN=CODE` for missing-value codes that only this table has. They stay out of the job.
@@ -162,7 +166,7 @@ class Jobs:
             raise InvalidArgument(f"model must be {names} or None, not {model!r}")
         family = TABULAR if model is None else DRAFTABLE[model]
         hints = (*read_as, *code_hints(missing, real), *header_hints(accept_header))
-        series = SeriesOptions(group, time, horizon, [known] if isinstance(known, str) else known)
+        series = SeriesOptions(group, time, horizon, [known] if isinstance(known, str) else known, naive, smallest_unit)
         protocol = await self._session.known_protocol()
         if table is None:
             if missing or real:

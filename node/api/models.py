@@ -125,6 +125,7 @@ class Models:
         real: Sequence[str] = (),
         threshold: float | str | None = None,
         future: bool = False,
+        interval: float | None = None,
     ) -> Predictions:
         """Predict each row of a file, in order.
 
@@ -139,32 +140,18 @@ class Models:
             threshold: For two classes, the probability from which the column `LABEL_predicted` has class 1, or the
                 second class. `"CLASS=0.2"` names the class. `answers` are probabilities either way.
             future: For a forecast, predict each group's steps after its last label instead, up to the horizon.
+            interval: For a forecast of a number, the level of the columns `LABEL_lower` and `LABEL_upper`, such as 0.9.
         """
         # Imported lazily: the daemon and other calls must not load torch.
-        from node.learning.evaluation.predict import column_descriptions, columns_of
-        from node.learning.evaluation.predict import predict as predict_in_process
-        from node.learning.evaluation.series.future import future_steps
-        from node.learning.evaluation.thresholds import Threshold
-        from node.learning.worker import one_shot
+        from node.api.training.predictor import Predictor
 
         path, _ = await self._file_of(model)
         content = await run_in_thread(lambda: read_model_file(path))
         hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
-        spec = JobSpec.within(open_model(content)[0])
-        rule = None if threshold is None else Threshold.parse(spec.recipe, threshold)
+        predictor = Predictor(self._session, content, threshold=threshold, future=future, interval=interval)
 
         def run_prediction(source: Path, record_export: Callable[[Path], None]) -> Predictions:
-            predict_fn = predict_in_process
-            if family_of_model(content).runs_program:
-                # A custom program runs in a sandboxed subprocess.
-                predict_fn = partial(one_shot.predict, local_learner(self._session.folder))
-            predictions = predict_fn(
-                content, source, self._session.say, accepted=accept_range, read_as=hints, future=future
-            )
-            columns = columns_of(predictions, content, rule)
-            meanings = {name: text for name, text in column_descriptions(content, rule).items() if name in columns}
-            steps = future_steps(spec.recipe, source, hints) if future else None
-            result = Predictions(predictions, columns, meanings, source, spec.loads_data, None, record_export, steps)
+            result = replace(predictor.predict(source, accept_range, hints), record_export=record_export)
             if is_data_set(self._session, data):
                 return replace(result, source=Path(data), data_set=table_in_memory(source))
             return result
@@ -204,6 +191,7 @@ class Models:
         environment: Path | str = "",
         since: str | float | date | None = None,
         plot: Path | str | None = None,
+        interval: float | None = None,
     ) -> ModelReport:
         """Compute a model's metrics with their standard errors, and a classifier's ROC and calibration curves.
 
@@ -218,9 +206,11 @@ class Models:
             environment: The virtual environment for a program: its folder, or its name in node.toml.
             since: Score only the rows of `data` from this time or counter value on. Earlier rows serve as history.
             plot: A .svg file for a plot of predicted and actual values over time.
+            interval: For a forecast of a number, the level of the prediction intervals to test. The default is 0.9.
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.scoring import report_on
+        from node.learning.evaluation.series.intervals import USUAL_LEVEL, require_intervals
         from node.learning.worker import one_shot
 
         path, version = await self._file_of(model)
@@ -235,11 +225,13 @@ class Models:
         out = None if plot is None else Path(plot)
         if out is not None:
             check_plot(recipe, out)
+        if interval is not None:
+            require_intervals(recipe, interval)
 
         def run_evaluation(
             source: Path, split: JobSplit | None, record_export: Callable[[Path], None] = record_nothing
         ) -> ModelReport:
-            report = report_on
+            report = partial(report_on, interval=None if recipe.naive is None else interval or USUAL_LEVEL)
             if family_of_model(content).runs_program:
                 local = local_tensors(path, content, self._session.say)
                 if local == b"" and excluded_tensors(content):

@@ -148,6 +148,10 @@ def _series_rows(recipe: Recipe, translate: Translations) -> list[Row]:
         "known in advance": translate("Known in advance"),
         "lagged by the horizon": translate("Lagged by the horizon"),
         "history features": translate("History features"),
+        "forecast steps": translate("Forecast steps"),
+        "latest known values of": translate("Latest known values of"),
+        "corrects the naive rule": translate("Corrects the naive rule"),
+        "weights rows by that rule's past error": translate("Weights rows by that rule's past error"),
         "forecasts the change from": translate("Forecasts the change from"),
     }
     return [(topics[topic], text) for topic, text in series_settings(recipe).items()]

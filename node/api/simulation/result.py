@@ -133,8 +133,9 @@ class Simulation:
         rules = [rule for rule in RULE_TITLES if any(rule in naive.rules for naive in self.naive.values())]
         rows = [["site", "rows", "federated", *(RULE_TITLES[rule] for rule in rules)]]
         for site, naive in self.naive.items():
-            scores = [naive.model, *(naive.rules.get(rule, {}) for rule in rules)]
-            rows.append([site, f"{naive.rows:,}", *(shown(values.get(metric)) for values in scores)])
+            for name, own in [(site, naive), *((f"{site}, {step}", one) for step, one in naive.steps.items())]:
+                scores = [own.model, *(own.rules.get(rule, {}) for rule in rules)]
+                rows.append([name, f"{own.rows:,}", *(shown(values.get(metric)) for values in scores)])
         verdicts = [f"{site}: {naive.verdict}" for site, naive in self.naive.items() if naive.verdict]
         advice = {naive.advice for naive in self.naive.values() if naive.advice}
         return [f"Naive baselines, by {metric} on the same rows:", table(rows), *verdicts, *advice]

@@ -25,5 +25,6 @@ def write_plot(recipe: Recipe, report: ModelReport, out: Path) -> None:
     from node.app.documents.forecast_plot import forecast_svg
 
     label = f"{recipe.label_name} is {recipe.classes[1]}" if recipe.classes else recipe.label_name
+    level = None if report.coverage is None else report.coverage.level
     with atomic_write(out, mode=PRIVATE) as file:
-        file.write(forecast_svg(label, report.traces).encode())
+        file.write(forecast_svg(label, report.traces, level).encode())

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
-from itertools import pairwise
+from itertools import chain, pairwise
 from statistics import median
 from typing import Final
 
@@ -24,9 +24,10 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _TIME_FORMATS: Final = ((86_400, "%Y-%m-%d"), (60, "%Y-%m-%d %H:%M"))
 
 
-def forecast_svg(label: str, traces: Sequence[Trace]) -> str:
-    """An SVG file. `label` names the vertical axes."""
-    keys, top = legend(["actual", "predicted"], MARGIN, MARGIN, _WIDTH)
+def forecast_svg(label: str, traces: Sequence[Trace], level: float | None = None) -> str:
+    """An SVG file. `label` names the vertical axes, and `level` is that of the traces' bands."""
+    predicted = "predicted" if level is None else f"predicted, with its {100 * level:g}% interval"
+    keys, top = legend(["actual", predicted], MARGIN, MARGIN, _WIDTH)
     panels = [_panel(label, trace, top + index * _PANEL_HEIGHT) for index, trace in enumerate(traces)]
     title = f"Actual and predicted {label}"
     return document(title, Drawing(_WIDTH, top + len(panels) * _PANEL_HEIGHT, join(keys, *panels), title))
@@ -34,7 +35,8 @@ def forecast_svg(label: str, traces: Sequence[Trace]) -> str:
 
 def _panel(label: str, trace: Trace, top: float) -> Markup:
     times, actual, predicted = zip(*trace.points, strict=True)
-    ticks = round_ticks(min(*actual, *predicted), max(*actual, *predicted), steps=4)
+    shown = [*actual, *predicted, *chain.from_iterable(trace.band)]
+    ticks = round_ticks(min(shown), max(shown), steps=4)
     left = MARGIN + vertical_room(ticks, label, _HEIGHT)
     bottom = top + 1.5 * LINE + _HEIGHT
     y = Axis(ticks[0], ticks[-1], ticks, bottom, bottom - _HEIGHT)
@@ -43,6 +45,9 @@ def _panel(label: str, trace: Trace, top: float) -> Markup:
     pixels = [x.at(time - first) for time in times]
     parts = [text(left, top + LINE / 2, trace.group, font_weight="bold"), vertical(y, left, _RIGHT, label)]
     parts += _time_axis(pixels, _time_labels(times, is_dates=trace.is_dates), bottom)
+    if trace.band:
+        lower, upper = (list(zip(pixels, map(y.at, bound), strict=True)) for bound in zip(*trace.band, strict=True))
+        parts += [_area([*below, *reversed(above)]) for below, above in zip(_runs(lower), _runs(upper), strict=True)]
     for index, values in enumerate((actual, predicted)):
         points = list(zip(pixels, map(y.at, values), strict=True))
         parts += [_stroke(run, colour(index)) for run in _runs(points)]
@@ -76,6 +81,10 @@ def _runs(points: Sequence[Point]) -> list[list[Point]]:
             runs.append([])
         runs[-1].append(point)
     return runs
+
+
+def _area(points: Sequence[Point]) -> Markup:
+    return tag("polygon", points=" ".join(f"{x:.1f},{y:.1f}" for x, y in points), fill=colour(1), fill_opacity=0.2)
 
 
 def _stroke(points: Sequence[Point], ink: str) -> Markup:

@@ -7,6 +7,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from node.app.authoring.files.forecast_job import why_no_steps
 from node.app.authoring.files.job_forms import why_no_site_arguments, why_not_unwrapped
 from node.app.authoring.files.job_proposal import JobProposal
 from node.app.authoring.files.jobfile import DEADLINE_MS
@@ -51,8 +52,9 @@ class EvaluationProposal(JobProposal):
                 f"a model with a group, a time or a time zone needs protocol version {SERIES_SINCE}; to adopt it, "
                 "run: lepton network upgrade"
             )
-        if problem := why_not_unwrapped(spec.recipe, protocol) or why_no_site_arguments(spec.recipe, protocol):
-            raise EvaluationError(problem)
+        for why_too_new in (why_not_unwrapped, why_no_site_arguments, why_no_steps):
+            if problem := why_too_new(spec.recipe, protocol):
+                raise EvaluationError(problem)
         terms = replace(self.terms, recipe=spec.for_ledger())
         options = replace(exact_options(terms.minimum), about=self.options.about)
         return "propose-job", encode(ProposeJob(terms, named_terms(options)))

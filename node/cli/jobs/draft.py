@@ -70,6 +70,8 @@ class _Series(TypedDict):
     time: str | None
     horizon: str | None
     known: Sequence[str]
+    naive: str | None
+    smallest_unit: float | None
 
 
 def new(
@@ -105,6 +107,18 @@ def new(
     known: Annotated[
         list[str] | None,
         typer.Option(metavar="COLUMN", help="With --horizon: a column that is known in advance. Repeatable."),
+    ] = None,
+    naive: Annotated[
+        str | None,
+        typer.Option(
+            metavar="RULE",
+            help="With --horizon: the rule that the model corrects: last, seasonal=SPAN or mean=SPAN. Default: the "
+            "best on your rows, or none with --epsilon.",
+        ),
+    ] = None,
+    smallest_unit: Annotated[
+        float | None,
+        typer.Option(help="With --horizon: the label's smallest change, such as 1. Needed with --epsilon and --naive."),
     ] = None,
     schema: Annotated[
         str | None, typer.Option(help="Draft from a schema instead: a registered OWNER/NAME, or a schema file.")
@@ -155,7 +169,9 @@ def new(
     Example: lepton job new --flower ./my-app --out job.toml
     """
     target = _Target(out, name or "", purpose or "", force)
-    series = _Series(group=group, time=time, horizon=horizon, known=known or ())
+    series = _Series(
+        group=group, time=time, horizon=horizon, known=known or (), naive=naive, smallest_unit=smallest_unit
+    )
     if script is not None or flower is not None:
         reject_options("a table", missing=missing, real=real, accept_header=accept_header, **series)
     if script is not None:

@@ -69,6 +69,10 @@ def evaluate(
     environment: EnvironmentOption = "",
     since: Since = None,
     plot: Plot = None,
+    interval: Annotated[
+        float | None,
+        typer.Option(metavar="LEVEL", help="For a forecast of a number: the intervals to test and plot. Default: 0.9."),
+    ] = None,
 ) -> None:
     """Score a model on labelled rows, with standard errors. Nothing is sent to other members.
 
@@ -92,6 +96,7 @@ def evaluate(
             environment=environment,
             since=since,
             plot=plot,
+            interval=interval,
         ),
     )
     for note in report.notes:
@@ -104,6 +109,11 @@ def evaluate(
     if not report.has_enough_rows:
         print_text(f"There are too few rows to evaluate the model reliably. {_TOO_FEW_ROWS}")
     print_naive(report.naive)
+    if (coverage := report.coverage) is not None:
+        print_text(
+            f"{100 * coverage.level:g}% intervals from the earlier half of these rows covered {coverage.covered:.0%} "
+            f"of the {counted(coverage.rows, 'later row')}. Intervals assume errors like the recent ones."
+        )
     if plot is not None:
         print_text(f"Wrote the plot to {plot}")
 

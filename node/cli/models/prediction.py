@@ -76,6 +76,14 @@ Future = Annotated[
         "horizon. See docs/time-series.md#predict-and-forecast.",
     ),
 ]
+Interval = Annotated[
+    float | None,
+    typer.Option(
+        metavar="LEVEL",
+        help="For a forecast of a number: add the bounds of a prediction interval, such as 0.9, from the errors in the "
+        "log's latest rows. See docs/time-series.md#add-intervals.",
+    ),
+]
 
 
 def predict(
@@ -93,6 +101,7 @@ def predict(
     real: Real = None,
     threshold: ThresholdOption = None,
     future: Future = False,
+    interval: Interval = None,
 ) -> None:
     """Predict a probability, class, number, risk score or array for each row or example.
 
@@ -108,7 +117,7 @@ def predict(
     if (data is None) == (not data_set):
         raise typer.BadParameter("give either --data or --dataset")
     if data is None:
-        if out is None or any((model, json, accept_range, read_as, missing, real, future)):
+        if out is None or any((model, json, accept_range, read_as, missing, real, future, interval is not None)):
             raise CommandError("--dataset needs a job's model and --out, and takes only --keep and --threshold")
         call_member(
             context.obj,
@@ -119,7 +128,9 @@ def predict(
     if keep and (out is None or _is_array_file(out)):
         raise CommandError("--keep chooses the columns of a table; use --out FILE.csv")
     if threshold is not None:
-        _require_table_output(out, json)
+        _require_table_output(out, json, "--threshold sets a column", "probabilities")
+    if interval is not None:
+        _require_table_output(out, json, "--interval adds columns", "forecasts")
     source = model_source(model, version)
     predictions = call_member(
         context.obj,
@@ -132,6 +143,7 @@ def predict(
             real=real or (),
             threshold=threshold,
             future=future,
+            interval=interval,
         ),
     )
     if json is not None:
@@ -148,12 +160,10 @@ def _is_array_file(path: Path) -> bool:
     return path.suffix.lower() in ARRAY_SUFFIXES
 
 
-def _require_table_output(out: Path | None, json: Path | None) -> None:
+def _require_table_output(out: Path | None, json: Path | None, effect: str, answers: str) -> None:
     lacks_columns = json is not None if out is None else _is_array_file(out)
     if lacks_columns:
-        raise CommandError(
-            "--threshold sets a column, but JSON and NumPy files have only probabilities; use --out FILE.csv"
-        )
+        raise CommandError(f"{effect}, but JSON and NumPy files have only {answers}; use --out FILE.csv")
 
 
 def _write_json(predictions: Predictions, out: Path) -> None:

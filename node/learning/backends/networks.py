@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+import numpy as np
 import torch
 
 from node.base.buffers.views import Buffer
@@ -14,7 +15,7 @@ from node.learning.backends.interface import Backend, Contribution, DryRun, Loca
 from node.learning.backends.network_checks import dry_run_network, probability_warnings
 from node.learning.backends.network_tuning import NetworkTuner
 from node.learning.backends.scaling import initial_model
-from node.learning.data.anchors import starts_of
+from node.learning.data.anchors import restored
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.features import Features, features_of, labels_of, lazy_features_of, training_data, weights_of
 from node.learning.data.holdout import split_holdout
@@ -116,8 +117,8 @@ class NetworkBackend(Backend[NetworkData]):
         if rows.examples is not None and rows.examples.is_stream and rows.examples.dataset.shuffles:
             raise ProgramError(SHUFFLED_STREAM)
         outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
-        if (starts := starts_of(preprocessing, rows)) is not None:
-            return list(starts + outputs)
+        if preprocessing.recipe.anchor is not None:
+            return list(restored(preprocessing, rows, np.array(outputs)))
         if preprocessing.recipe.label is not None:
             if dropped := [index for index, output in enumerate(outputs) if output is None]:
                 note(f"{describe_examples(dropped)} no prediction, because collate drops them")

@@ -14,7 +14,7 @@ from node.base.ml.ports import LearnerError
 from node.learning.backends.interface import Backend, Boosted, Contribution, DryRun, LocalJob, Model, Source, Step
 from node.learning.backends.scaling import local_scaling
 from node.learning.backends.tree_tuning import TreeTuner
-from node.learning.data.anchors import offsets_of
+from node.learning.data.anchors import offsets_of, restored
 from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.export.xgboost_json import write_xgboost
@@ -78,6 +78,8 @@ class TreeRows:
 
     def _metrics(self, outputs: NDArray[np.float64]) -> Evaluation:
         recipe, labels = self._preprocessing.recipe, self._table.labels[self._table.training :]
+        if (rows := self._table.held_out) is not None and rows.labels is not None:
+            return evaluate_numbers(rows.labels, restored(self._preprocessing, rows, outputs[:, 0]))
         if isinstance(recipe.label, Numeric):
             return evaluate_numbers(labels, outputs[:, 0])
         if not recipe.classes:
@@ -104,7 +106,9 @@ class TreeBackend(Backend[TreeRows]):
         return data.metrics_of(parameters)
 
     def predict(self, model: Model, rows: Rows, note: Callable[[str], None]) -> NDArray[np.float64]:
-        return forest_outputs(model[0].recipe, decode_forest(model[1]), rows)
+        preprocessing, parameters = model
+        outputs = forest_outputs(preprocessing.recipe, decode_forest(parameters), rows)
+        return outputs if preprocessing.recipe.naive is None else restored(preprocessing, rows, outputs)
 
     def notes_on_categories(self, model: Model, rows: Rows) -> list[str]:
         return notes_on_rare(model[0].recipe, decode_forest(model[1]).features, rows)

@@ -12,7 +12,7 @@ import numpy as np
 
 from node.base.ml.ports import LearnerError
 from node.learning.data.additions import additions_of
-from node.learning.data.anchors import anchors_of
+from node.learning.data.anchors import scales_of, targets_of
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.binning import merge_sparse_bins, merge_sparse_bins_of
 from node.learning.data.dates import date_part
@@ -151,14 +151,8 @@ def labels_of(preprocessing: Preprocessing, rows: Rows) -> Floats | None:
         return rows.labels
     scaling, limit = preprocessing.numeric[label.name], _target_limit(preprocessing.recipe)
     # A row without an anchor has no change to learn from.
-    targets = np.nan_to_num(_targets_of(preprocessing.recipe, rows, rows.labels), nan=scaling.mean)
+    targets = np.nan_to_num(targets_of(preprocessing.recipe, rows, rows.labels), nan=scaling.mean)
     return np.clip((targets - scaling.mean) / scaling.scale, -limit, limit)
-
-
-def _targets_of(recipe: Recipe, rows: Rows, labels: Floats) -> Floats:
-    """The numeric labels or, in a relative forecast, their changes."""
-    anchors = anchors_of(recipe, rows)
-    return labels if anchors is None else labels - anchors
 
 
 def _target_limit(recipe: Recipe) -> float:
@@ -175,15 +169,20 @@ def weights_of(recipe: Recipe, rows: Rows) -> Floats | None:
     if recipe.privacy is not None:
         # Normalizing would let one row change how the others count.
         return rows.weights
-    if rows.weights is None and not recipe.training.class_weights:
+    if rows.weights is None and not recipe.training.class_weights and recipe.naive is None:
         return None
     weights = np.ones(rows.count) if rows.weights is None else rows.weights
+    if recipe.naive is not None:
+        weights = weights * scales_of(recipe, rows)
     if recipe.training.class_weights and rows.labels is not None:
         class_weights = np.array([recipe.training.class_weights.get(name, 1.0) for name in recipe.classes])
         weights = weights * class_weights[rows.labels.astype(np.int64)]
-    # Without the cap, one heavy row could dominate the update and be revealed by it.
-    normalized: Floats = np.minimum(weights / weights.mean(), WEIGHT_MAX)
-    return normalized
+    return capped(weights, weights.mean())
+
+
+def capped(weights: Floats, mean: float) -> Floats:
+    """Return weights in multiples of a mean. Without the cap, one heavy row could dominate an update and show in it."""
+    return np.minimum(weights / (mean or 1.0), WEIGHT_MAX)
 
 
 def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, Floats | None, Floats | None]:
@@ -293,6 +292,6 @@ def statistics_of(recipe: Recipe, rows: Rows, *, withhold: bool = True) -> bytes
             counts = np.bincount(codes[codes >= 0], minlength=len(declared)).tolist()
             categories[column.name] = dict(zip(declared, counts[: len(declared)], strict=True))
     if isinstance(recipe.label, Numeric) and rows.labels is not None:
-        targets = _targets_of(recipe, rows, rows.labels)
+        targets = targets_of(recipe, rows, rows.labels)
         numeric[recipe.label.name] = targets[~np.isnan(targets)]
     return write_blob(numeric, categories, additions_of(recipe, rows), withhold=withhold)

@@ -61,6 +61,8 @@ class Rows:
     """Each row's group and time, if the recipe names either. Unlabelled data has it only for history features."""
     label_history: Floats | None = None
     """The labels that history features were computed from, with NaN for missing. A `part` doesn't have them."""
+    log: "Rows | None" = field(default=None, repr=False)
+    """All of the file's rows before any features, if the model forecasts every step. A `part` doesn't have them."""
 
     @property
     def unlabelled(self) -> int:

@@ -92,7 +92,9 @@ def find_structure(table: pa.Table, ignored: Collection[str] = ()) -> Structure 
         if len(clock.counts) >= MOST * len(clock.codes):
             return Structure(None, clock.name)
     if panel := _best_panel(keys, columns):
-        return panel
+        by_name = {key.name: key for key in keys}
+        is_state = panel.group is not None and _is_state(by_name[panel.group], by_name[panel.time])
+        return Structure(None, panel.time) if is_state else panel
     for clock in clocks:
         # Several columns may name the series together, such as a store and a product.
         if np.mean(clock.counts == np.median(clock.counts)) >= MOST:
@@ -198,6 +200,17 @@ def _is_panel(group: _Key, time: _Key) -> bool:
     # In a table that is sorted by date, the dates increase within the values of any column.
     restarts = np.count_nonzero(np.diff(time.times) < 0) >= max(2 * GROUPS_MIN, group.distinct / 4)
     return bool(increases and (is_key or restarts))
+
+
+def _is_state(group: _Key, time: _Key) -> bool:
+    """Whether a column's few values take turns in one series, like the weather, instead of forming lasting series."""
+    if not _is_clock(time) or np.median(time.counts) > 1 or len(group.codes) < ROWS_MIN * group.distinct:
+        return False
+    assert time.times is not None
+    ranks = np.unique(time.times, return_inverse=True)[1]
+    earlier, later = neighbours(group.codes, np.lexsort((ranks, group.codes)))
+    # The times that pass between a value's first and last row, for each row that it has.
+    return bool(np.mean(ranks[later] - ranks[earlier]) > 1 / MOST)
 
 
 def _repeats(group: _Key, time: _Key, rows: int) -> int:

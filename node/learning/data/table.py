@@ -219,11 +219,13 @@ def _parse_log(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matc
         times = pc.if_else(np.isnan(timeline.times), None, plain(table[recipe.time].combine_chunks()))
         table = table.set_column(table.column_names.index(recipe.time), recipe.time, times)
     log = replace(parse_rows(recipe, recipe.columns, table, rows, matching), timeline=timeline)
-    log = with_history(recipe, log, all_labels(recipe, table, rows, matching) if recipe.lags_label else None)
+    labels = all_labels(recipe, table, rows, matching) if recipe.lags_label else None
+    log = with_history(recipe, log, labels, "shortest" if examples is None else "drawn")
     if examples is None:
         return log
     targets = parse_rows(recipe, (), *select_rows(table, rows, examples), matching, labelled=True)
     selected = log if examples.all() else log.part(np.flatnonzero(examples))
+    selected = replace(selected, label_history=log.label_history, log=log.log)
     return replace(selected, labels=targets.labels, weights=targets.weights, notes=(*log.notes, *targets.notes))
 
 

@@ -1,12 +1,12 @@
 """Compares a model with rules that need no training, on the same rows.
 
-A forecast competes with the last known value and the seasonal naive forecast, which may use only labels that are at
-least a horizon old. Any other model competes with the training mean.
+A forecast competes with the best naive rule of each kind, which sees the same labels as the model. Any other model
+competes with the training mean.
 """
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Final
 
 import numpy as np
@@ -14,19 +14,20 @@ import numpy as np
 from node.learning.backends import backend_for
 from node.learning.backends.interface import Model
 from node.learning.data.arrays import Floats, Indices
+from node.learning.data.history.features import at_step, lead_of
+from node.learning.data.history.rules import best_rules, candidate_rules
 from node.learning.data.history.series import Series
 from node.learning.data.rows import Rows, untransformed
-from node.learning.evaluation.reports import RULE_TITLES, NaiveComparison, NaiveMetric, NaiveRule
+from node.learning.evaluation.reports import RULE_TITLES, NaiveComparison, NaiveMetric, NaiveRule, RuleScores
 from node.learning.evaluation.series.periods import in_groups, times_of
 from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.spec.columns import Numeric
 from node.learning.spec.forest_codec import decode_forest
+from node.learning.spec.history import Rule, RuleName
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.spans import Span, SpanKind, kind_of, length_of, span_of
+from node.learning.spec.spans import kind_of, length_of, span_of
 
-_SEASONS: Final[dict[SpanKind, tuple[Span, ...]]] = {"seconds": ("1d", "7d", "52w"), "months": ("1y",)}
-_COVERAGE_MIN: Final = 0.5
-"""A season must predict this share of the rows. The last known value stands in for the others."""
+_RULES: Final[dict[RuleName, NaiveRule]] = {"last": "last_value", "seasonal": "seasonal", "mean": "rolling_mean"}
 _METRICS: Final[tuple[NaiveMetric, ...]] = ("r_squared", "mean_error", "auc")
 
 
@@ -53,23 +54,44 @@ def compare_with_naive(
         values = untransformed(recipe.label, values)
     if recipe.horizon is None:
         name, mean = _mean_rule(model, values, scored, training)
-        return _compare(model, rows.part(scored), {name: np.full(len(scored), mean)})
-    assert recipe.history is not None, "a forecast has a step"
-    series = Series(times_of(rows), recipe.history.step)
-    is_code = bool(recipe.classes)
-    rules: dict[NaiveRule, Floats] = {"last_value": series.last(values, recipe.horizon, is_code=is_code)[scored]}
-    lagged = {
-        lag: series.lag(values, lag, recipe.horizon, is_code=is_code)[scored]
-        for lag in _seasonal_lags(recipe, recipe.horizon)
-    }
-    season = _best_season(recipe, lagged, values[scored])
-    if season is not None:
-        # Dropping the rows after a gap would hide how the model does there.
-        rules["seasonal"] = np.where(np.isnan(lagged[season]), rules["last_value"], lagged[season])
-    comparison = _compare(model, rows.part(scored), rules, note)
-    if comparison is None or season is None:
+        scores = _compare(model, rows.part(scored), {name: np.full(len(scored), mean)})
+    else:
+        scores = _compare_forecasts(model, rows, values, scored, note)
+    if scores is None:
+        return None
+    comparison = NaiveComparison(**asdict(scores))
+    if recipe.last_step is None or recipe.last_step == 1:
         return comparison
-    return replace(comparison, season=str(season))
+    first = _compare_forecasts(model, at_step(recipe, rows, 1), values, scored)
+    last = _compare_forecasts(model, at_step(recipe, rows, recipe.last_step), values, scored)
+    return replace(comparison, first_step=first, last_step=last)
+
+
+def _compare_forecasts(
+    model: Model, rows: Rows, values: Floats, scored: Indices, note: Callable[[str], None] | None = None
+) -> RuleScores | None:
+    recipe = model[0].recipe
+    assert recipe.history is not None, "a forecast has a step"
+    step, is_number = recipe.history.step, isinstance(recipe.label, Numeric)
+    cycles = [one.spans[0] for one in recipe.derived if (one.source, one.summary) == (recipe.label_name, "lag")]
+    candidates = list(candidate_rules(step, cycles, is_number=is_number))
+    if recipe.naive is not None:
+        candidates.append(recipe.naive)
+    series = Series(times_of(rows), step)
+    best = best_rules(series, candidates, values, lead_of(recipe, rows), scored, is_number=is_number)
+    if not best:
+        return None
+    scores = _compare(model, rows.part(scored), {_RULES[one.rule.rule]: one.forecasts for one in best}, note)
+    spans = {one.rule.rule: _span_text(recipe, one.rule) for one in best}
+    return scores and replace(scores, season=spans.get("seasonal", ""), window=spans.get("mean", ""))
+
+
+def _span_text(recipe: Recipe, rule: Rule) -> str:
+    """With a fixed horizon, a season always counts as its least multiple that reaches it."""
+    if rule.rule != "seasonal" or rule.span is None or recipe.horizon is None or recipe.last_step is not None:
+        return str(rule.span)
+    season = length_of(rule.span)
+    return str(span_of(math.ceil(length_of(recipe.horizon) / season) * season, kind_of(rule.span)))
 
 
 def _mean_rule(model: Model, values: Floats, scored: Indices, training: Indices | None) -> tuple[NaiveRule, float]:
@@ -86,29 +108,9 @@ def _mean_rule(model: Model, values: Floats, scored: Indices, training: Indices 
     return "training_mean", preprocessing.numeric[recipe.label.name].mean
 
 
-def _seasonal_lags(recipe: Recipe, horizon: Span) -> list[Span]:
-    """For each season, its least multiple that reaches the horizon. A counter's seasons are the lags of its label."""
-    assert recipe.history is not None, "a forecast has a step"
-    kind = kind_of(horizon)
-    label_lags = [one.spans[0] for one in recipe.derived if (one.source, one.summary) == (recipe.label_name, "lag")]
-    lengths = map(length_of, _SEASONS.get(kind, label_lags))
-    seasons = [length for length in lengths if length > length_of(recipe.history.step)]
-    return [span_of(math.ceil(length_of(horizon) / season) * season, kind) for season in seasons]
-
-
-def _best_season(recipe: Recipe, lagged: Mapping[Span, Floats], actual: Floats) -> Span | None:
-    """The lag that is hardest to beat."""
-    losses = {}
-    for lag, predicted in lagged.items():
-        errors = (predicted - actual)[~np.isnan(predicted)]
-        if len(errors) >= _COVERAGE_MIN * len(actual):
-            losses[lag] = float(np.mean(errors != 0 if recipe.is_classification else np.square(errors)))
-    return min(losses, key=losses.__getitem__, default=None)
-
-
 def _compare(
     model: Model, rows: Rows, rules: Mapping[NaiveRule, Floats], note: Callable[[str], None] | None = None
-) -> NaiveComparison | None:
+) -> RuleScores | None:
     recipe = model[0].recipe
     common = np.flatnonzero(~np.isnan(list(rules.values())).any(axis=0))
     if not len(common):
@@ -127,7 +129,7 @@ def _compare(
         for name, values in rules.items():
             if where := _where_worse(recipe, rows.part(common), outputs.predictions, values[common], metric):
                 note(f"the model loses to the {RULE_TITLES[name]}{where}")
-    return NaiveComparison(len(common), metric, own, scores)
+    return RuleScores(len(common), metric, own, scores)
 
 
 def _where_worse(recipe: Recipe, rows: Rows, own: Floats, naive: Floats, metric: NaiveMetric) -> str:

@@ -13,12 +13,15 @@ from node.base.buffers.views import Buffer
 from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LearnerError
 from node.learning.backends import backend_for
+from node.learning.data.arrays import Indices
 from node.learning.data.codes import check_inputs
 from node.learning.data.examples import read_all_rows, read_rows
+from node.learning.data.rows import Rows
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.scoring import evaluate_rows
 from node.learning.evaluation.series.future import read_future
 from node.learning.evaluation.series.future_notes import future_notes, unit_warnings
+from node.learning.evaluation.series.intervals import calibrate_on_latest
 from node.learning.evaluation.series.periods import history_notes
 from node.learning.evaluation.thresholds import Threshold
 from node.learning.spec.columns import Numeric, Survival
@@ -70,11 +73,7 @@ def predict(
     """
     preprocessing, _ = model = _open(file)
     recipe, backend = preprocessing.recipe, backend_for(preprocessing.recipe)
-    if future:
-        rows, selected = read_future(recipe, data, read_as, preprocessing.categories)
-    else:
-        rows = read_rows(recipe, data, labelled=False, read_as=read_as, categories=preprocessing.categories)
-        selected = np.arange(rows.count)
+    rows, selected = _read(preprocessing, data, read_as, future=future)
     for line in (*rows.reading, *rows.notes, *backend.notes_on_categories(model, rows)):
         note(line)
     for line in check_inputs(preprocessing, rows, accepted):
@@ -93,6 +92,38 @@ def predict(
     if recipe.label is None:
         return list(outputs)
     return [None if output is None else _for_user(recipe, output) for output in outputs]
+
+
+def interval_columns(
+    file: Buffer,
+    data: Path,
+    forecasts: Sequence[float],
+    level: float,
+    note: Callable[[str], None],
+    *,
+    read_as: Sequence[str] = (),
+    future: bool = False,
+) -> tuple[dict[str, list[float | None]], dict[str, str]]:
+    """Return the bounds of the `forecasts` of `predict` as columns, and their descriptions. Raises `LearnerError`."""
+    preprocessing, _ = model = _open(file)
+    rows, selected = _read(preprocessing, data, read_as, future=future)
+    calibration = calibrate_on_latest(model, rows, level, note)
+    bounds = calibration.bounds(preprocessing.recipe, rows.part(selected), np.array(forecasts))
+    columns, meanings = {}, {}
+    for side, values in zip(("lower", "upper"), bounds, strict=True):
+        name = f"{preprocessing.recipe.label_name}_{side}"
+        columns[name] = pyarrow.array(values, from_pandas=True).to_pylist()
+        meanings[name] = f"the {side} bound of the {100 * level:g}% prediction interval"
+    return columns, meanings
+
+
+def _read(preprocessing: Preprocessing, data: Path, read_as: Sequence[str], *, future: bool) -> tuple[Rows, Indices]:
+    """A file's rows, and the positions of those to predict."""
+    recipe, categories = preprocessing.recipe, preprocessing.categories
+    if future:
+        return read_future(recipe, data, read_as, categories)
+    rows = read_rows(recipe, data, labelled=False, read_as=read_as, categories=categories)
+    return rows, np.arange(rows.count)
 
 
 def _class_weighting(recipe: Recipe) -> str | None:

@@ -24,11 +24,12 @@ _Name = Annotated[str, StringConstraints(pattern=METRIC_NAME)]
 _Count = Annotated[int, Field(ge=0, le=2**53)]
 _Proportion = Annotated[float, Field(ge=0, le=1)]
 _Text = Annotated[str, StringConstraints(max_length=GROUP_CHARACTERS_MAX)]
+_SpanText = Annotated[str, StringConstraints(pattern=r"^[0-9a-z.+-]{0,32}$")]
 _Notes = Annotated[tuple[str, ...], Field(max_length=NOTES_MAX)]
 
 ModelName = Literal["local_only", "federated", "fine_tuned"]
 Verdict = Literal["better", "worse", "inconclusive", "too_few_rows"]
-NaiveRule = Literal["last_value", "seasonal", "training_mean", "scored_mean"]
+NaiveRule = Literal["last_value", "seasonal", "rolling_mean", "training_mean", "scored_mean"]
 NaiveMetric = Literal["r_squared", "mean_error", "auc"]
 
 MODEL_TITLES: Final[dict[ModelName, str]] = {
@@ -39,6 +40,7 @@ MODEL_TITLES: Final[dict[ModelName, str]] = {
 RULE_TITLES: Final[dict[NaiveRule, str]] = {
     "last_value": "last known value",
     "seasonal": "seasonal naive forecast",
+    "rolling_mean": "rolling mean",
     "training_mean": "training mean",
     "scored_mean": "mean of these rows",
 }
@@ -93,7 +95,7 @@ class CalibrationBin:
 
 @with_config(_FINITE)
 @dataclass(frozen=True, slots=True)
-class NaiveComparison:
+class RuleScores:
     """The metrics of a model and of rules that need no training, on the rows that all of them can predict."""
 
     rows: _Count
@@ -101,8 +103,10 @@ class NaiveComparison:
     """The metric that decides whether the model beats a rule."""
     model: dict[NaiveMetric, float]
     rules: dict[NaiveRule, dict[NaiveMetric, float]]
-    season: Annotated[str, StringConstraints(pattern=r"^[0-9a-z.+-]{0,32}$")] = ""
+    season: _SpanText = ""
     """How far the seasonal naive forecast looks back, such as `7d`."""
+    window: _SpanText = ""
+    """The window of the rolling mean."""
 
     @property
     def unbeaten(self) -> tuple[NaiveRule, ...]:
@@ -111,24 +115,46 @@ class NaiveComparison:
         own = sign * self.model.get(self.metric, math.nan)
         return tuple(rule for rule, values in self.rules.items() if sign * values.get(self.metric, math.nan) >= own)
 
+    def title(self, rule: NaiveRule) -> str:
+        """The rule's name in a table."""
+        span = {"seasonal": self.season, "rolling_mean": self.window}.get(rule)
+        return f"{RULE_TITLES[rule]} ({span})" if span else RULE_TITLES[rule]
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
+class NaiveComparison(RuleScores):
+    """How a model compares with naive rules. If it forecasts several steps, each row has a random one."""
+
+    first_step: RuleScores | None = None
+    """The same rows, each forecast one step ahead."""
+    last_step: RuleScores | None = None
+    """The same rows, each forecast a whole horizon ahead."""
+
+    @property
+    def steps(self) -> dict[str, RuleScores]:
+        """The scores of single steps, by title."""
+        steps = {"first step": self.first_step, "last step": self.last_step}
+        return {title: scores for title, scores in steps.items() if scores is not None}
+
     @property
     def verdict(self) -> str:
-        """A sentence that names the `unbeaten` rules, or an empty string."""
-        if not self.unbeaten:
-            return ""
-        rules = " or the ".join(map(self.title, self.unbeaten))
-        return f"The model does not beat the {rules} in {NAIVE_METRIC_TITLES[self.metric]}."
+        """Sentences that name the unbeaten rules, or an empty string."""
+        subjects: list[tuple[str, RuleScores]] = [("The model", self)]
+        subjects += [(f"At the {title}, the model", scores) for title, scores in self.steps.items()]
+        return " ".join(
+            f"{subject} does not beat the {' or the '.join(map(scores.title, scores.unbeaten))} in "
+            f"{NAIVE_METRIC_TITLES[scores.metric]}."
+            for subject, scores in subjects
+            if scores.unbeaten
+        )
 
     @property
     def advice(self) -> str:
         """What to try if a forecast loses, or an empty string."""
-        if not self.unbeaten or "last_value" not in self.rules:
+        if not self.verdict or "last_value" not in self.rules:
             return ""
         return "Try a longer log, or a draft with --model trees or --model linear. Otherwise, use the naive rule."
-
-    def title(self, rule: NaiveRule) -> str:
-        """The rule's name in a table."""
-        return f"{RULE_TITLES[rule]} ({self.season})" if rule == "seasonal" else RULE_TITLES[rule]
 
 
 @with_config(_FINITE)
@@ -141,6 +167,19 @@ class Trace:
     """Whether the times are seconds since 1970 on the local clock, instead of a counter."""
     points: Annotated[tuple[tuple[float, float, float], ...], Field(min_length=1, max_length=TRACE_POINTS_MAX)]
     """(time, actual value, prediction), oldest first."""
+    band: Annotated[tuple[tuple[float, float], ...], Field(max_length=TRACE_POINTS_MAX)] = ()
+    """The bounds of each point's prediction interval, if the report has a `Coverage`."""
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """How often the intervals from the earlier half of a forecast's rows hold in the later half."""
+
+    level: _Proportion
+    rows: _Count
+    """The number of later rows."""
+    covered: _Proportion
 
 
 @with_config(_FINITE)
@@ -166,6 +205,8 @@ class ModelReport:
     """The baselines of a regression on a table, or of a classifier of a series."""
     traces: Annotated[tuple[Trace, ...], Field(max_length=TRACES_MAX)] = ()
     """What the plot shows. Empty unless one was requested."""
+    coverage: Coverage | None = None
+    """The test of the prediction intervals of a forecast that corrects a naive rule, if there are enough rows."""
 
     @property
     def headline(self) -> Estimate | None:

@@ -28,6 +28,7 @@ from node.learning.data.rows import Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.naive import compare_with_naive
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
+from node.learning.evaluation.series.intervals import TooFewErrors, calibrate_and_test
 from node.learning.evaluation.series.periods import history_notes, rows_since
 from node.learning.evaluation.series.traces import traces_of
 from node.learning.metrics.influence import Groups, error_terms
@@ -61,10 +62,12 @@ def report_on(
     read_as: Sequence[str] = (),
     since: str | None = None,
     with_traces: bool = False,
+    interval: float | None = None,
 ) -> ModelReport:
     """Score a model file on all labelled rows of `data`, or on the validation rows of `split`. Raises `LearnerError`.
 
     `accepted` and `read_as` are as in `predict`. Without a split, the rows before `since` serve only as history.
+    `interval` is the level of the prediction intervals to test, for a forecast that corrects a naive rule.
     """
     preprocessing_json, parameters = open_model(file)
     preprocessing = read_preprocessing(preprocessing_json)
@@ -95,8 +98,14 @@ def report_on(
     part = rows if len(scored) == rows.count else rows.part(scored)
     report = score(*model, part, groups[scored]).report
     naive = compare_with_naive(model, rows, scored, training, notes.append)
-    traces = traces_of(model, part, notes.append) if with_traces else ()
-    return replace(report, notes=tuple(notes[:NOTES_MAX]), naive=naive, traces=traces)
+    calibration, coverage = None, None
+    if interval is not None:
+        try:
+            calibration, coverage = calibrate_and_test(model, rows, scored, interval)
+        except TooFewErrors:
+            notes.append(f"there are too few rows to test {100 * interval:g}% intervals")
+    traces = traces_of(model, rows, scored, calibration, notes.append) if with_traces else ()
+    return replace(report, notes=tuple(notes[:NOTES_MAX]), naive=naive, traces=traces, coverage=coverage)
 
 
 def read_approved(recipe: Recipe, data: Path, split: JobSplit, read_as: Sequence[str]) -> tuple[Rows, Mask, Hashes]:

@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.buffers.views import Buffer
 from node.base.ml.ports import LearnerError
-from node.learning.data.anchors import anchors_of, offsets_of
+from node.learning.data.anchors import anchors_of, offsets_of, scales_of, starts_of
 from node.learning.data.codes import check_inputs
 from node.learning.data.rows import MISSING, Rows, flags_of, untransformed
 from node.learning.data.table import read_rows
@@ -32,6 +32,9 @@ from node.learning.trees.matrix import matrix_of, notes_on_rare
 
 BASE_MARGIN: Final = "base_margin"
 """The extra column of a relative forecast, and the argument in which XGBoost takes it."""
+FORECAST_START: Final = "(start)"
+FORECAST_SCALE: Final = "(scale)"
+"""The extra columns of a forecast that corrects a naive rule, with which XGBoost's output becomes the forecast."""
 _NAME_REPLACEMENTS: Final = str.maketrans({"[": "(", "]": ")", "<": "lt"})
 """XGBoost forbids these characters in feature names."""
 _PART_NOTES: Final = {"month": "January is 0", "weekday": "Monday is 0"}
@@ -54,7 +57,8 @@ def exported_features(recipe: Recipe, forest: Forest) -> list[ExportedFeature]:
     """Return the forest's features with unique names that XGBoost accepts."""
     columns = {column.name: column for column in recipe.inputs}
     plain = feature_names(forest.features)
-    lags = {column.name: f" ({recipe.horizon} earlier)" for column in recipe.measured}
+    age = f"{recipe.horizon} earlier" if recipe.last_step is None else "latest known"
+    lags = {column.name: f" ({age})" for column in recipe.measured}
     names = [
         _with_note(name + lags.get(feature.column, ""), feature, columns[feature.column]).translate(_NAME_REPLACEMENTS)
         for name, feature in zip(plain, forest.features, strict=True)
@@ -102,7 +106,10 @@ def feature_table(
     table = pa.table(columns)
     if (anchors := anchors_of(preprocessing.recipe, rows)) is None:
         return table
-    # XGBoost rejects the extra column, so nobody can forget to pass the margins.
+    # XGBoost rejects extra columns, so nobody can overlook them.
+    if preprocessing.recipe.naive is not None:
+        table = table.append_column(FORECAST_START, [starts_of(preprocessing, rows)])
+        return table.append_column(FORECAST_SCALE, [scales_of(preprocessing.recipe, rows)])
     return table.append_column(BASE_MARGIN, [forest.base[0] + offsets_of(anchors, forest.base[0])])
 
 

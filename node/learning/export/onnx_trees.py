@@ -53,7 +53,7 @@ def forest_outputs(graph: Graph, preprocessing: Preprocessing, forest: Forest) -
     body = _group_body(graph, forest, nodes, sources, rows)
     margins = graph.add("Scan", [base, graph.constant(roots, np.int32)], body=body, num_scan_inputs=1)
     margins = graph.add("Transpose", [margins])
-    if (anchor := preprocessing.recipe.anchor) is not None:
+    if preprocessing.recipe.naive is None and (anchor := preprocessing.recipe.anchor) is not None:
         offsets = graph.add("Sub", [anchor.name, graph.constant(forest.base[0])])
         offsets = graph.add("Where", [graph.add("IsNaN", [anchor.name]), graph.constant(0), offsets])
         return graph.add("Add", [margins, offsets])

@@ -17,6 +17,7 @@ from onnx import TensorProto, helper
 
 from node.learning.export.onnx_graph import Graph
 from node.learning.spec.columns import Numeric, Survival, zones_of
+from node.learning.spec.history import Derived
 from node.learning.spec.history_text import history_definitions
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.privacy import describe_privacy
@@ -66,14 +67,17 @@ def _prediction(graph: Graph, preprocessing: Preprocessing, outputs: str, is_sta
     if not isinstance(recipe.label, Numeric):
         graph.add("Sigmoid", [outputs])
         return _output(graph, f"{recipe.label_name}_probability", 1)
-    if not is_standardized:
-        graph.add("Identity", [outputs])
-        return _output(graph, f"{recipe.label_name}_predicted", 1)
-    scaling = preprocessing.numeric[recipe.label.name]
-    scaled = graph.add("Mul", [outputs, graph.constant(scaling.scale)])
-    values = graph.add("Add", [scaled, graph.constant(scaling.mean)])
-    if recipe.anchor is not None:
+    values = graph.add("Identity", [outputs])
+    if is_standardized:
+        scaling = preprocessing.numeric[recipe.label.name]
+        scaled = graph.add("Mul", [values, graph.constant(scaling.scale)])
+        values = graph.add("Add", [scaled, graph.constant(scaling.mean)])
+    # Trees with `relative` have added their anchor already.
+    if recipe.anchor is not None and (is_standardized or recipe.naive is not None):
         is_missing = graph.add("IsNaN", [recipe.anchor.name])
+        if recipe.naive is not None:
+            scale = Derived(recipe.label_name, "scale", ()).name
+            values = graph.add("Mul", [values, graph.add("Where", [is_missing, graph.constant(0), scale])])
         starts = graph.add("Where", [is_missing, graph.constant(preprocessing.label_scaling.mean), recipe.anchor.name])
         graph.add("Add", [values, starts])
     if recipe.label.transform == "signed_log":

@@ -11,7 +11,13 @@ from numpy.typing import NDArray
 
 from node.base.buffers.views import Buffer
 from node.base.time_zones import NO_ZONE, UTC
-from node.learning.export.feature_table import BASE_MARGIN, ExportedFeature, exported_features
+from node.learning.export.feature_table import (
+    BASE_MARGIN,
+    FORECAST_SCALE,
+    FORECAST_START,
+    ExportedFeature,
+    exported_features,
+)
 from node.learning.spec.columns import zones_of
 from node.learning.spec.forest import LEAF, Forest, Tree
 from node.learning.spec.history_text import history_definitions
@@ -194,7 +200,9 @@ def _description(recipe: Recipe, features: Sequence[ExportedFeature]) -> dict[st
         described.append(entry)
     classes = recipe.classes or (("0", "1") if recipe.is_classification else ())
     description = {"label": recipe.label_name, "classes": classes, "features": described}
-    if recipe.anchor is not None:
+    if recipe.naive is not None:
+        description["forecast"] = f"{FORECAST_START} + {FORECAST_SCALE} * the prediction; see `lepton model features`"
+    elif recipe.anchor is not None:
         description[BASE_MARGIN] = f"{recipe.anchor.name}, or base_score if that is missing"
     return description
 

@@ -60,6 +60,8 @@ def _outputs(preprocessing: Preprocessing, parameters: Buffer) -> Iterator[tuple
     if isinstance(label, Numeric):
         scaling = preprocessing.numeric[label.name]
         output = _transformed(label) if recipe.anchor is None else f"{label.name} - {recipe.anchor.name}"
+        if recipe.naive is not None:
+            output = f"({output}) / {label.name}_scale"
         yield output, biases[0] * scaling.scale + scaling.mean, weights[0] * scaling.scale
     elif isinstance(label, Survival):
         yield f"log relative hazard of {label.event}", biases[0], weights[0]
@@ -137,9 +139,11 @@ def _segments(preprocessing: Preprocessing, column: Numeric, heights: Sequence[f
 
 def _name_of(recipe: Recipe, column: Numeric) -> str:
     anchor = recipe.anchor
-    if anchor is not None and any(one.name == column.name and one.is_relative_to(anchor) for one in recipe.derived):
-        return f"({column.name} - {anchor.name})"
-    return _transformed(column)
+    feature = next((one for one in recipe.derived if one.name == column.name), None)
+    if anchor is None or feature is None:
+        return _transformed(column)
+    name = f"({column.name} - {anchor.name})" if feature.is_relative_to(anchor) else _transformed(column)
+    return f"{name} / {anchor.source}_scale" if feature.is_scaled_with(anchor) else name
 
 
 def _transformed(column: Numeric) -> str:

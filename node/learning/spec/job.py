@@ -205,7 +205,10 @@ class JobSpec:
 
     @property
     def is_tree_loss_weighted(self) -> bool:
-        """Whether sample weights or class weights enter a tree job's pooled losses."""
+        """Whether sample weights, class weights or a forecast's scales enter a tree job's pooled losses."""
+        history = self._fields.get("history")
+        if isinstance(history, dict) and history.get("naive") is not None:
+            return True
         trees = self.trees
         class_weights = set() if trees is None else {trees.scale_pos_weight, *trees.class_weights.values()}
         return self.weight_column is not None or bool(class_weights - {1})

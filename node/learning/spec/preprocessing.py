@@ -99,7 +99,7 @@ class Preprocessing(StrictModel):
 
     @property
     def label_scaling(self) -> Standardization:
-        """The distribution of a numeric label. In a relative forecast, its own entry describes its changes."""
+        """The distribution of a numeric label. In a forecast with an anchor, its own entry describes its changes."""
         anchor = self.recipe.anchor
         return self.numeric[self.recipe.label_name if anchor is None else anchor.name]
 

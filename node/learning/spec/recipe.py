@@ -24,7 +24,7 @@ from node.learning.spec.evaluation import EvaluationSettings
 from node.learning.spec.families import INITIAL_ARRAYS as INITIAL_ARRAYS
 from node.learning.spec.families import TABULAR, Family, Feature, family_of_kind
 from node.learning.spec.fields import StrictModel, Text
-from node.learning.spec.history import INPUTS_MAX, SERIES_FIELDS, Derived, History, Sources
+from node.learning.spec.history import INPUTS_MAX, SCALED_RANGE, SERIES_FIELDS, Derived, History, Naive, Sources
 from node.learning.spec.models import Logistic, Model, Perceptron, Program
 from node.learning.spec.privacy_rules import check_privacy
 from node.learning.spec.settings import (
@@ -156,8 +156,8 @@ class Recipe(StrictModel):
         _check_family(self)
         _check_tree_weights(self)
         _check_columns(self)
-        _check_series(self)
         _check_relative(self)
+        _check_series(self)
         if isinstance(self.model, Trees):
             check_constraints(self.model, self.inputs, self.label_name, self.classes)
         _check_open(self)
@@ -285,22 +285,31 @@ class Recipe(StrictModel):
     @property
     def derived(self) -> tuple[Derived, ...]:
         """The history features."""
-        return () if self.history is None else tuple(self.history.derived())
+        return () if self.history is None else tuple(self.history.derived(self.label_name))
 
     @property
     def anchor(self) -> Derived | None:
-        """The feature to which a relative forecast adds its output: the label's last known value."""
-        if self.history is None or not self.history.relative:
+        """The feature to which a forecast adds its output: the naive rule's value, or the last known label."""
+        return None if self.history is None else self.history.anchor(self.label_name)
+
+    @property
+    def naive(self) -> Naive | None:
+        """The rule that the forecast corrects."""
+        return None if self.history is None else self.history.naive
+
+    @property
+    def last_step(self) -> int | None:
+        """The number of steps to the horizon, if the model forecasts each of them."""
+        if self.history is None or self.horizon is None or not self.history.every_step:
             return None
-        return Derived(self.label_name, "last", ())
+        return self.history.steps_to(self.horizon)
 
     @property
     def inputs(self) -> tuple[Column, ...]:
         """What the model sees: the declared columns, and then the history features."""
         if self.history is None:
             return self.columns
-        sources = self.sources
-        return (*self.columns, *(feature.column(sources) for feature in self.derived))
+        return (*self.columns, *self.history.inputs(self.sources, self.label_name, self.horizon))
 
     @property
     def known(self) -> frozenset[str]:
@@ -321,7 +330,9 @@ class Recipe(StrictModel):
     @property
     def numeric(self) -> tuple[Numeric, ...]:
         """The columns that are standardized, including the label if it is numeric."""
-        label = (self.label,) if isinstance(self.label, Numeric) else ()
+        label = [self.label] if isinstance(self.label, Numeric) else []
+        if self.naive is not None:
+            label = [one.model_copy(update={"range": SCALED_RANGE}) for one in label]
         return (*(column for column in self.inputs if isinstance(column, Numeric)), *label)
 
     @property
@@ -445,14 +456,17 @@ def _check_series(recipe: Recipe) -> None:
 def _check_relative(recipe: Recipe) -> None:
     if (anchor := recipe.anchor) is None:
         return
+    field = "relative" if recipe.naive is None else "naive"
     if not isinstance(recipe.label, Numeric) or recipe.label.transform != "none":
-        raise ValueError("history: `relative` needs a numeric label without a transform; remove it")
-    if isinstance(recipe.model, Program) or recipe.privacy is not None:
+        raise ValueError(f"history: `{field}` needs a numeric label without a transform; remove it")
+    if recipe.naive is None and (isinstance(recipe.model, Program) or recipe.privacy is not None):
         raise ValueError("history: `relative` is not for programs or private jobs; remove it")
+    if isinstance(recipe.model, Program):
+        raise ValueError("history: `naive` is not for programs; remove it")
     if anchor not in recipe.derived:
         raise ValueError(f"history: `relative` needs the feature {anchor.name}; set last = true for the label")
-    if anchor.name in recipe.constraints:
-        raise ValueError(f"model: monotone_constraints cannot apply to {anchor.name}, to which the trees are added")
+    for name in recipe.constraints.keys() & {anchor.name, Derived(anchor.source, "scale", ()).name}:
+        raise ValueError(f"model: monotone_constraints cannot apply to {name}, which enters the forecast directly")
 
 
 def _check_open(recipe: Recipe) -> None:

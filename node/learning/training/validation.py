@@ -16,7 +16,7 @@ from node.base.buffers.views import Buffer
 from node.base.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX, Evaluation
 from node.base.ml.selection import LOSS, METRIC_NAME
 from node.base.sandbox.source import why_it_failed
-from node.learning.data.anchors import starts_of
+from node.learning.data.anchors import restored
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
 from node.learning.data.rows import Rows
@@ -97,7 +97,6 @@ def _labelled_outputs(
     preprocessing: Preprocessing, network: nn.Module, batches: ValidationBatches, rows: Rows
 ) -> LabelledOutputs:
     labels = rows.labels
-    starts = starts_of(preprocessing, rows)
     recipe, sampler = preprocessing.recipe, np.random.default_rng(0)
     all_targets, all_outputs = [], []
     for indices, inputs, targets in batches.unscaled():
@@ -108,7 +107,7 @@ def _labelled_outputs(
             count = max(1, ELEMENTS_MAX * len(indices) // batches.rows)
             scores, targets = _sample_elements(recipe, scores, targets, count, sampler)
         outputs = predictions_from(preprocessing, scores)
-        all_outputs.append(outputs if starts is None else outputs + starts[indices])
+        all_outputs.append(outputs if recipe.anchor is None else restored(preprocessing, rows.part(indices), outputs))
         # A table's own labels are exact, while its batches hold them standardized.
         is_table = labels is not None and not recipe.uses_load_data
         all_targets.append(labels[indices] if labels is not None and is_table else targets.cpu().double().numpy())

@@ -17,12 +17,15 @@ BLOCK_CELLS: Final = 1 << 22
 
 
 def forest_outputs(recipe: Recipe, forest: Forest, rows: Rows) -> NDArray[np.float64]:
-    """Return each row's probability of label 1, its class probabilities, or its regression value."""
+    """Return each row's probability of label 1, its class probabilities, or its regression value.
+
+    A forecast that corrects a naive rule gives the change, which is not `restored` yet.
+    """
     outputs, step = np.empty((rows.count, len(forest.base))), BLOCK_CELLS // len(forest.features)
     for start in range(0, rows.count, step):
         block = rows.part(np.arange(start, min(start + step, rows.count)))
         outputs[start : start + step] = predictions(forest, margins(forest, matrix_of(recipe, forest.features, block)))
-    if (anchors := anchors_of(recipe, rows)) is not None:
+    if recipe.naive is None and (anchors := anchors_of(recipe, rows)) is not None:
         outputs[:, 0] += offsets_of(anchors, forest.base[0])
     if not recipe.classes:
         return outputs[:, 0]

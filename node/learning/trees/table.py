@@ -8,8 +8,9 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.learning.data.anchors import anchors_of
+from node.learning.data.anchors import anchors_of, scales_of, targets_of
 from node.learning.data.arrays import Floats
+from node.learning.data.features import capped
 from node.learning.data.holdout import split_holdout
 from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows, block_rows, read_or_stream
@@ -31,13 +32,15 @@ class Table:
     """The number of training rows."""
     labels: Floats
     weights: Floats | None
-    """The sample weights as the file has them, but 0 for a relative forecast's rows without an anchor."""
+    """The sample weights as the file has them, times a forecast's own, which are 0 for rows without an anchor."""
     parts: Callable[[Collection[str]], Iterator[tuple[int, Rows]]]
     """Yields at least the named columns, in runs of only training or only held-out rows, each with its position."""
     features_max: int | None = None
     """How many features `columns` reads in one pass, if the file can be read by column."""
     anchors: Floats | None = None
-    """From `anchors_of`. A file with history features is never streamed."""
+    """From `anchors_of`, with `relative`. A file with history features is never streamed."""
+    held_out: Rows | None = None
+    """The held-out rows of a forecast that corrects a naive rule. Its `labels` are changes."""
 
     @property
     def count(self) -> int:
@@ -100,6 +103,11 @@ def table_of(recipe: Recipe, training: Rows, held_out: Rows | None = None) -> Ta
 
     labels = np.concatenate([rows.labels for _, rows in runs if rows.labels is not None])
     weights = _joined([rows.weights for _, rows in runs])
+    if recipe.naive is not None:
+        changes = np.concatenate([targets_of(recipe, rows, rows.labels) for _, rows in runs if rows.labels is not None])
+        scales = np.concatenate([scales_of(recipe, rows) for _, rows in runs])
+        weights = capped(scales, scales[: training.count].mean()) * (1.0 if weights is None else weights)
+        return Table(recipe, training.count, np.nan_to_num(changes), weights, parts, held_out=held_out)
     anchors = _joined([anchors_of(recipe, rows) for _, rows in runs])
     if anchors is not None:
         # A row without an anchor has no change to learn from.

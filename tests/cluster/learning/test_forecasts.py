@@ -173,12 +173,17 @@ def test_later_period_and_baselines_match_independent_scores(log, train):
     expected = r2_score([actual[key] for key in period], [predictions[key] for key in period])
     assert result["metrics"]["r_squared"]["value"] == pytest.approx(expected)
     labels = [actual[key] for key in period]
+    mean = result["naive"]["rules"].pop("rolling_mean")
+    assert mean["r_squared"] < result["naive"]["rules"]["seasonal"]["r_squared"]
+    assert result["naive"].pop("window")
     assert result["naive"] == {
         "rows": len(period),
         "metric": "r_squared",
         "model": metrics(labels, [predictions[key] for key in period]),
         "rules": {"last_value": metrics(labels, earlier(3, 4, 5)), "seasonal": metrics(labels, earlier(24, 3))},
         "season": "1d",
+        "first_step": None,
+        "last_step": None,
     }
 
 
@@ -260,8 +265,10 @@ def test_draft_follows_a_drifting_series(model):
 
     output = run("job", "check", "job.toml", "--data", "log.csv").output
 
-    assert "last known value" in output
-    assert "does not beat" not in output
+    # One step ahead, the drift is far below the noise, so a rolling mean may be as good.
+    assert "baselines, at the last step" in output
+    assert "The model does not beat" not in output
+    assert "At the last step, the model does not beat" not in output
 
 
 @pytest.mark.tier("release")

@@ -257,3 +257,20 @@ def test_relative_forecast_needs_its_base_margin(tmp_path):
     assert list(start[2:]) == pytest.approx([row["y"] for row in rows[:-2]])
     forecast = export.estimator.predict(export.frame, base_margin=start)
     assert forecast == pytest.approx(predict_rows(file, export.data), abs=1e-3)
+
+
+def test_forecast_that_corrects_a_rule_needs_its_start_and_scale(tmp_path):
+    rows = [{"t": at, "x": at % 5, "y": at + 3 * (at % 5)} for at in range(200)]
+    history = {"step": 1, "every_step": True, "features": [{"columns": ["y"], "last": True, "lags": [5]}]}
+    history["naive"] = {"rule": "mean", "span": 3, "smallest_unit": 1}
+    recipe = {"label": NUMBER | {"name": "y"}, "columns": [NUMBER], "model": {"kind": "trees"}, "seed": 0}
+    recipe |= {"time": "t", "horizon": 2, "history": history}
+    file = train_baseline(json.dumps(recipe).encode(), [write_rows(tmp_path, rows)], 10)
+    export = Export(tmp_path, file, rows)
+
+    with pytest.raises(ValueError, match="feature_names mismatch"):
+        export.estimator.predict(export.frame)
+    start, scale = export.frame.pop("(start)"), export.frame.pop("(scale)")
+
+    forecast = start + scale * export.estimator.predict(export.frame)
+    assert list(forecast) == pytest.approx(predict_rows(file, export.data), abs=1e-3)

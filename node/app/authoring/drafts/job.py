@@ -164,7 +164,7 @@ class JobDraft:
             plan = replace(plan, inputs=tuple(map(with_range, plan.inputs)))
         taken = [column for column in plan.inputs if column.is_taken]
         if plan.history is not None:
-            taken += [Input(feature.name, "numeric") for feature in plan.history.derived()]
+            taken += [Input(feature.name, "numeric") for feature in plan.history.derived(label.name)]
         persons = self.persons.persons if self.persons else None
         problem = Problem(label, taken, self.rows, self.event is not None, epsilon, persons, self.is_linear)
         return job_text(
@@ -208,8 +208,8 @@ def draft_from_rows(
     rows, label, event = _open(path.name, source, choice, label, event)
     series = series.resolved(partial(_column_named, path.name, names=rows.names), label, event)
     table, numbers = _load(path, rows, progress)
-    examine = partial(read_log, table, numbers, series)  # Unlabelled rows are history too.
     table, codes = _take_target_codes(table, rows, choice, [name for name in (label, event) if name])
+    examine = partial(read_log, table, numbers, series)  # Unlabelled rows are history too.
     target_codes = [code for found in codes.values() for code in found]
     table, numbers, label_notes = _labelled(table, numbers, list(codes), target_codes)
     for name in (name for name in rows.names if name not in (label, event)):

@@ -78,8 +78,9 @@ def _history_lines(plan: SeriesPlan) -> str:
     lines = templates.HISTORY.format(step=_toml(plan.history.step)).splitlines()
     if plan.declared.horizon is not None:
         lines.append(_series_line("known", plan.history.known))
-    if plan.history.relative:
-        lines.append(_series_line("relative", True))
+        lines.append(_series_line("every_step", plan.history.every_step))
+    if plan.history.naive is not None:
+        lines.append(_series_line("naive", plan.history.naive.model_dump()))
     for features in plan.history.features:
         lines += ["", "[[recipe.history.features]]", f"columns = {_toml(features.columns)}"]
         lines += [_series_line(key, value) for key, value in features if value and key != "columns"]
@@ -93,6 +94,8 @@ def _series_line(key: str, value: Any) -> str:
 def _toml(value: Any) -> str:
     if isinstance(value, tuple):
         return f"[{', '.join(map(_toml, value))}]"
+    if isinstance(value, dict):
+        return f"{{ {', '.join(f'{key} = {_toml(part)}' for key, part in value.items())} }}"
     return quoted(value) if isinstance(value, str) else str(value).lower()
 
 

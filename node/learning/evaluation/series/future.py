@@ -54,7 +54,7 @@ def read_future(
 ) -> tuple[Rows, Indices]:
     """Return a log's rows with their features, and the positions of the future ones. Raises `LearnerError`."""
     future, _ = _read(recipe, path, read_as, categories)
-    return with_history(recipe, future.rows, future.labels), future.selected
+    return with_history(recipe, future.rows, future.labels, "shortest"), future.selected
 
 
 def future_steps(recipe: Recipe, path: Path, read_as: Sequence[str]) -> pa.Table:
@@ -119,7 +119,7 @@ def _listed(recipe: Recipe, log: Rows, labels: Floats, ends: Indices, horizon: _
 
 
 def _generated(recipe: Recipe, log: Rows, labels: Floats, ends: Indices, horizon: _Horizon) -> _Future:
-    """Copy each group's last row to its future times. No copy is a horizon older than another, so none is history."""
+    """Copy each group's last row to its future times. Each is forecast from that row, so no copy is history."""
     if (count := len(ends) * horizon.steps) > FUTURE_ROWS_MAX:
         raise LearnerError(
             f"The forecast has {count:,} rows, but at most {FUTURE_ROWS_MAX:,} are allowed. Use fewer groups."

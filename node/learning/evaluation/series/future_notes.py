@@ -80,8 +80,9 @@ def _empty_lags(recipe: Recipe, future: Rows) -> Iterator[str]:
     """Name the groups in which a recent lag of the label, of up to two horizons, is empty in most steps."""
     assert recipe.horizon is not None, "it is a forecast"
     timeline = times_of(future)
-    lags = [feature for feature in recipe.derived if (feature.source, feature.summary) == (recipe.label_name, "lag")]
-    recent = [lag.name for lag in lags if length_of(lag.spans[0]) <= 2 * length_of(recipe.horizon)]
+    lags = [feature for feature in recipe.derived if feature.source == recipe.label_name]
+    limit = 2 * length_of(recipe.horizon)
+    recent = [lag.name for lag in lags if lag.summary in ("recent", "lag") and length_of(lag.spans[0]) <= limit]
     if not recent:
         return
     lacks_lag = np.any([future.is_missing(name) for name in recent], axis=0)

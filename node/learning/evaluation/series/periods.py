@@ -121,7 +121,10 @@ def _reach(recipe: Recipe, step: Span, choose: Callable[[list[float]], float]) -
     for feature in recipe.derived:
         length = choose([length_of(span) for span in feature.spans or [step]])
         delay = 0 if feature.source in recipe.known else horizon
-        ages.append(length if feature.summary == "lag" else delay + length - length_of(step))
+        if feature.summary == "lag":
+            ages.append(length * max(1, math.ceil(delay / length)))
+        else:
+            ages.append(delay + length - (0 if feature.summary == "recent" else length_of(step)))
     return max(ages)
 
 

@@ -30,6 +30,8 @@ DATE = {"kind": "date", "name": "t", "parts": ["hour"]}
 PRIVATE = {"epsilon": 1, "rounds": 1, "unit": "g"}
 TREES = {"model": {"kind": "trees"}, "training": None}
 RELATIVE = {"step": 1, "relative": True, "features": [{"columns": ["y"], "last": True}]}
+EVERY_STEP = {"step": 1, "every_step": True}
+NAIVE = EVERY_STEP | {"naive": {"rule": "last", "smallest_unit": 1}}
 ORACLES = {"mean": statistics.fmean, "std": statistics.stdev, "min": min, "max": max}
 
 
@@ -268,6 +270,15 @@ def test_private_group_cannot_affect_another(read, bad, days):
             TREES | {"history": RELATIVE, "model": {"kind": "trees", "monotone_constraints": {"y_last": -1}}},
             "cannot apply to y_last",
         ),
+        ({"history": EVERY_STEP, "horizon": None}, "`every_step` needs a `horizon`"),
+        ({"history": RELATIVE | EVERY_STEP}, "use `naive` instead of `relative`"),
+        ({"history": NAIVE | {"every_step": False}}, "need every_step = true"),
+        ({"features": {"recent": [1]}}, "need every_step = true"),
+        ({"history": NAIVE, "label": "y"}, "`naive` needs a numeric label"),
+        ({"history": NAIVE | {"naive": {"rule": "mean", "smallest_unit": 1}}}, "needs a span"),
+        ({"history": NAIVE | {"naive": {"rule": "mean", "span": "1h", "smallest_unit": 1}}}, "does not fit the step"),
+        ({"history": NAIVE | {"naive": {"rule": "last", "smallest_unit": 0}}}, "smallest_unit"),
+        ({"history": NAIVE, "columns": [X | {"name": "y_scale"}]}, "y_scale is listed twice"),
         ({"privacy": PRIVATE | {"unit": None}}, "must cover the whole group"),
         ({"privacy": PRIVATE | {"unit": None}, "group": None}, "must cover the whole group"),
         ({"privacy": PRIVATE | {"unit": "owner"}}, "must cover the whole group"),

@@ -11,10 +11,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from sklearn.metrics import r2_score, root_mean_squared_error
 
-from node.learning.backends import export_model
+from node.learning.backends import backend_for, export_model
 from node.learning.backends.scaling import local_scaling
 from node.learning.backends.trees import TreeRows
 from node.learning.data.features import statistics_of
+from node.learning.data.history.features import at_step
 from node.learning.data.ranges import outside_model
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
@@ -27,7 +28,7 @@ from node.learning.spec.families import Feature
 from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_forest, open_model
-from node.learning.spec.preprocessing import prepare
+from node.learning.spec.preprocessing import prepare, read_preprocessing
 from node.learning.trees.local import train_locally
 from node.learning.trees.outputs import forest_outputs
 from node.learning.trees.table import table_of
@@ -65,6 +66,18 @@ MODELS = {
 }
 MODELS |= {
     f"relative {kind}": fields | {"history": RECIPE["history"] | {"relative": True}} for kind, fields in MODELS.items()
+}
+STEPWISE = {
+    "step": 1,
+    "every_step": True,
+    "features": [{**RECIPE["history"]["features"][0], "lags": [2, 4], "recent": [1]}, RECIPE["history"]["features"][1]],
+}
+STEP_MODELS = {
+    "steps": MODELS["linear"] | {"history": STEPWISE},
+    "last": MODELS["linear"] | {"history": STEPWISE | {"naive": {"rule": "last", "smallest_unit": 0.1}}},
+    "seasonal": MODELS["trees"]
+    | {"history": STEPWISE | {"naive": {"rule": "seasonal", "span": 2, "smallest_unit": 1}}},
+    "mean": MODELS["trees"] | {"history": STEPWISE | {"naive": {"rule": "mean", "span": 6, "smallest_unit": 1}}},
 }
 
 
@@ -115,6 +128,69 @@ def test_changing_the_future_keeps_predictions(models, write, kind, seed, now):
     # A matrix product in float32 may round differently for another number of rows.
     assert after[is_due] == pytest.approx(before[is_due], abs=1e-5)
     assert after[~is_due] != pytest.approx(before[~is_due], abs=1e-5)
+
+
+@pytest.fixture(scope="module")
+def step_models(write):
+    data = [write(random_log(0))]
+    return {name: train_baseline(json.dumps(RECIPE | own).encode(), data, 5) for name, own in STEP_MODELS.items()}
+
+
+@pytest.mark.parametrize("kind", STEP_MODELS)
+@settings(max_examples=4, deadline=None)
+@given(seed=st.integers(0, 2**32), now=st.integers(40, 160).map(lambda quarters: quarters / 4))
+def test_changing_the_future_keeps_the_predictions_of_every_step(step_models, write, kind, seed, now):
+    preprocessing, parameters = open_model(step_models[kind])
+    model = read_preprocessing(preprocessing), parameters
+    recipe = model[0].recipe
+    log, other = random_log(seed), random_log(seed + 1)
+    changed = log | {name: np.where(log["t"] > now, other[name], log[name]) for name in log.keys() - {"g", "t"}}
+    added = {name: values[other["t"] > now] for name, values in other.items()}
+    drawn = [read_rows(recipe, write(*logs), labelled=True) for logs in ([log], [changed, added])]
+
+    for pair in (drawn, *([at_step(recipe, rows, step) for rows in drawn] for step in range(1, HORIZON + 1))):
+        before, after = (np.array(backend_for(recipe).predict(model, rows, print))[: len(log["t"])] for rows in pair)
+        is_due = log["t"] <= now + pair[0].numeric["y_step"]
+        assert after[is_due] == pytest.approx(before[is_due], abs=1e-5)
+        assert after[~is_due] != pytest.approx(before[~is_due], abs=1e-5)
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("kind", STEP_MODELS)
+def test_onnx_export_gives_the_forecast_of_every_step(step_models, write, kind):
+    log = random_log(1)
+    data = write(log | {"y": pa.array(log["y"], mask=log["t"] > 56)})
+    table = feature_table(step_models[kind], data, print, for_onnx=True)
+    inputs = {name: table[name].to_numpy().reshape(-1, 1) for name in table.column_names}
+
+    session = onnxruntime.InferenceSession(export_model(Feature.ONNX, step_models[kind]))
+
+    assert set(inputs["y_step"].ravel()) == {1, 2, 3}
+    assert session.run(None, inputs)[0].ravel() == pytest.approx(predict(step_models[kind], data), abs=1e-5)
+    assert len(session.get_modelmeta().custom_metadata_map["history"].splitlines()) == len(inputs)
+
+
+@pytest.mark.tier("release")
+def test_trees_that_correct_a_rule_report_the_scores_of_their_forecasts(write):
+    recipe = JobSpec.from_json(RECIPE | STEP_MODELS["mean"] | {"held_out": True}).recipe
+    rows = read_rows(recipe, write(random_log(0)), labelled=True)
+    training, held_out = rows.part(np.arange(150)), rows.part(np.arange(150, 200))
+    preprocessing = prepare(recipe, local_scaling(recipe, [training]))
+    table = table_of(recipe, training, held_out)
+    forest = encode_forest(train_locally(preprocessing, [table]))
+
+    reported = TreeRows(preprocessing, table).metrics_of(forest)
+
+    forecasts = backend_for(recipe).predict((preprocessing, forest), held_out, print)
+    assert reported.r_squared == pytest.approx(r2_score(held_out.labels, forecasts))
+
+
+@pytest.mark.tier("release")
+def test_equation_of_a_corrected_rule_names_its_scale(step_models):
+    (equation,) = equations_of(*open_model(step_models["last"]))
+
+    assert equation.output == "(y - y_start) / y_scale"
+    assert {"(y_lag_4 - y_start) / y_scale", "y_std_5 / y_scale", "y_step"} < {term.name for term in equation.terms}
 
 
 def test_only_declared_columns_are_checked_for_units(models, write):

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from node.app.authoring.drafts.columns import Input
-from node.app.authoring.drafts.series.log import Cadence
+from node.app.authoring.drafts.series.log import CYCLE_STEPS, Cadence
 from node.learning.data.dates import DAY_S
 from node.learning.spec.history import INPUTS_MAX, NAME_LENGTH_MAX, Features
 from node.learning.spec.spans import Span, SpanKind, kind_of, length_of, span_of
@@ -18,15 +18,15 @@ SEASONS: Final[dict[SpanKind, dict[int, int]]] = {
 """The length of each season, and how many past ones a forecast looks at. A year of 364 days keeps the weekday."""
 SEASON_STEPS_MAX: Final = 2_016
 """A week of five-minute steps. A forecast uses no longer season, unless it is the shortest."""
-RECENT_LAGS: Final = 3
-UNSEASONAL_LAGS: Final = 12
-"""Without a calendar, more lags let the model find a short cycle by itself."""
+RECENT_STEPS: Final = (1, 2)
 SHORT_WINDOWS: Final = (3, 10)
 LONG_WINDOW: Final = 400
 """The mean over this window stands for a machine's own normal level."""
 INPUT_FEATURES_MAX: Final = 96
 """Every feature adds to what members compute and send, so a wide table gets them for only some columns."""
 SUFFIX_LENGTH_MAX: Final = 32
+IMPLIED_INPUTS_MAX: Final = 4
+"""What `every_step` and `naive` add."""
 
 
 def choose_features(
@@ -38,7 +38,7 @@ def choose_features(
         summaries = _condition(cadence)
     else:
         chosen.append(Features.model_validate({"columns": (label.name,), **_forecast(label, cadence, horizon)}))
-        room -= len(chosen[0].summaries)
+        room -= len(chosen[0].summaries) + IMPLIED_INPUTS_MAX
         summaries = {"mean": _windows(cadence)[:1]}
     count = min(max(room, 0), INPUT_FEATURES_MAX) // sum(map(len, summaries.values()))
     names = [name for name in measured if len(name) + SUFFIX_LENGTH_MAX <= NAME_LENGTH_MAX][:count]
@@ -57,25 +57,24 @@ def _condition(cadence: Cadence) -> dict[str, Any]:
 def _forecast(label: Input, cadence: Cadence, horizon: Span) -> dict[str, Any]:
     summaries: dict[str, Any] = {"last": True}
     if cadence.is_regular:
-        first = math.ceil(round(length_of(horizon) / length_of(cadence.step), 6))
-        summaries["lags"] = _spans(_lags(first, cadence), cadence)
+        last_step = math.ceil(round(length_of(horizon) / length_of(cadence.step), 6))
+        # With a season among them, the model can compare the last known value with the same point of an earlier one.
+        recent = {*RECENT_STEPS, *_seasons(cadence)}
+        summaries["recent"] = _spans((steps for steps in recent if _fits(steps, cadence)), cadence)
+        summaries["lags"] = _spans(_lags(last_step, cadence), cadence)
     if label.kind != "categorical":
-        summaries["mean"] = _windows(cadence)
+        summaries["mean"] = tuple(dict.fromkeys([*_spans([_short_window(cadence)], cadence), *_windows(cadence)]))
     return summaries
 
 
-def _lags(first: int, cadence: Cadence) -> set[int]:
-    """The latest known steps, and the same point of the latest known seasons."""
+def _lags(last_step: int, cadence: Cadence) -> set[int]:
+    """The same point of the latest known seasons. Without a calendar, the model finds a short cycle by itself."""
     seasons = _seasons(cadence)
-    lags = set(range(first, first + (RECENT_LAGS if seasons else UNSEASONAL_LAGS)))
-    if not seasons:
-        lags |= {2 * first, 3 * first}
+    lags = set(seasons or CYCLE_STEPS)
     for season, count in seasons.items():
-        latest = math.ceil(first / season)
+        latest = math.ceil(last_step / season)
         lags |= {season * number for number in range(latest, latest + count)}
-        # With this one, the model can compare the last known value with the same point of an earlier season.
-        lags.add(first + season * latest)
-    return {lag for lag in lags if lag == first or _fits(lag, cadence)}
+    return {lag for lag in lags if _fits(lag, cadence)}
 
 
 def _windows(cadence: Cadence) -> tuple[Span, ...]:

@@ -4,7 +4,7 @@ import math
 import shlex
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import numpy as np
@@ -12,9 +12,10 @@ import numpy as np
 from node.app.authoring.drafts.columns import Input
 from node.app.authoring.drafts.errors import JobDraftError
 from node.app.authoring.drafts.leakage import rank_correlation, values_of
+from node.app.authoring.drafts.series.naive import check_unit, choose_naive, parse_rule
 from node.base.ml.ports import LearnerError
 from node.base.text import unsafe_character
-from node.learning.data.arrays import Floats, RowNumbers
+from node.learning.data.arrays import Floats, Indices, RowNumbers
 from node.learning.data.dates import DAY_S, HOUR_S
 from node.learning.data.structure import (
     MOST,
@@ -27,6 +28,7 @@ from node.learning.data.structure import (
     regular_share,
 )
 from node.learning.data.timeline import Timeline, parse_timeline
+from node.learning.spec.history import Naive
 from node.learning.spec.spans import Span, kind_of, length_of, span_of
 
 MONTH_S: Final = 365.25 / 12 * DAY_S
@@ -37,21 +39,31 @@ ROUND_STEPS_S: Final = (
 USUAL_SHARE_MIN: Final = 1 / 3
 """A gap that is this frequent is the step, however many rows the log lacks."""
 COMPARED_ROWS_MAX: Final = 50_000
+CYCLE_STEPS: Final = range(2, 13)
+"""The lengths of the cycles that a series without a calendar may have."""
 
 
 @dataclass(frozen=True, slots=True)
 class SeriesOptions:
-    """The options `--group`, `--time`, `--horizon` and `--known`."""
+    """The options `--group`, `--time`, `--horizon`, `--known`, `--naive` and `--smallest-unit`."""
 
     group: str | None = None
     time: str | None = None
     horizon: Span | None = None
     known: Sequence[str] = ()
+    naive: str | None = None
+    smallest_unit: float | None = None
 
     def resolved(self, column_named: Callable[[str], str], label: str, event: str | None) -> "SeriesOptions":
         """Validate the options, and spell their columns as the data does. Raises `JobDraftError`."""
-        if self.known and self.horizon is None:
-            raise JobDraftError("--known applies only to a forecast; add --horizon, such as --horizon 24h")
+        given = {"--known": self.known or None, "--naive": self.naive, "--smallest-unit": self.smallest_unit}
+        for option, value in given.items():
+            if value is not None and self.horizon is None:
+                raise JobDraftError(f"{option} applies only to a forecast; add --horizon, such as --horizon 24h")
+        if self.naive is not None:
+            parse_rule(self.naive)
+        if self.smallest_unit is not None:
+            check_unit(self.smallest_unit)
         if self.horizon is not None and self.time is None:
             raise JobDraftError("--horizon needs --time, the column of dates or the counter that orders the rows")
         if self.horizon is not None and event is not None:
@@ -64,7 +76,7 @@ class SeriesOptions:
         for name in filter(None, (group, time, *known)):
             if name in (label, event):
                 raise JobDraftError(f"the model predicts {name}, so remove it from --group, --time and --known")
-        return SeriesOptions(group, time, _parse_horizon(self.horizon), known)
+        return replace(self, group=group, time=time, horizon=_parse_horizon(self.horizon), known=known)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +101,10 @@ class Log:
     why_no_cadence: str = ""
     varying: tuple[str, ...] = ()
     """The numeric columns that change within a group. Those that correlate most with the label come first."""
+    naive: Naive | None = None
+    """The best rule on the training rows, for a forecast of a number."""
+    repeats: int = 0
+    """The number of rows that have the group, the time and the label of another."""
 
 
 def read_log(
@@ -110,12 +126,42 @@ def read_log(
     gaps = gaps_within(timeline.groups, timeline.times)
     if not len(gaps):
         return Log(options, groups=groups, why_no_cadence=f"no series has two rows with a value in {options.time}")
-    if np.mean(gaps == 0) > REPEATED_SHARE_MAX:
-        return Log(options, groups=groups, why_no_cadence=_why_repeated(timeline, options, _detect(table, targets)))
+    labels = _labels_of(table, targets[0])
+    conflicts = _conflicts(timeline, labels)
+    # Without a horizon, the label says nothing about the series: most machines don't fail on the same day.
+    repeats = len(conflicts) if options.horizon is not None else np.count_nonzero(gaps == 0)
+    if repeats > REPEATED_SHARE_MAX * len(gaps) or not gaps.any() or _hides_series(table, options, targets, gaps):
+        pair = (conflicts if len(conflicts) else _conflicts(timeline, np.arange(float(len(labels)))))[0]
+        reason = _why_repeated(timeline.numbers[pair], options, _detect(table, targets))
+        return Log(options, groups=groups, why_no_cadence=reason)
     cadence = _cadence(timeline, gaps[gaps > 0])
-    if options.horizon is not None:
-        _check_horizon(options.horizon, options.time, cadence)
-    return Log(options, groups=groups, cadence=cadence, varying=_varying(table, timeline, targets[0]))
+    log = Log(options, groups=groups, cadence=cadence, varying=_varying(table, timeline, labels))
+    if options.horizon is None:
+        return log
+    _check_horizon(options.horizon, options.time, cadence)
+    cycles = [span_of(count * length_of(cadence.step), kind_of(cadence.step)) for count in CYCLE_STEPS]
+    naive = choose_naive(timeline, labels, cadence.step, options.horizon, cycles)
+    return replace(log, naive=naive, repeats=int(np.count_nonzero(gaps == 0)) - len(conflicts))
+
+
+def _labels_of(table: Any, label: str) -> Floats:
+    """The label's numbers, or else a code for each class."""
+    numbers = values_of(Input(label, "numeric"), table)
+    return values_of(Input(label, "categorical"), table) if np.isnan(numbers).all() else numbers
+
+
+def _conflicts(timeline: Timeline, labels: Floats) -> Indices:
+    """The pairs of rows that have the same group and time, but different labels."""
+    earlier, later = neighbours(timeline.groups, np.lexsort((labels, timeline.times, timeline.groups)))
+    differs = (timeline.times[earlier] == timeline.times[later]) & (labels[later] > labels[earlier])
+    return np.sort(np.stack([earlier[differs], later[differs]], axis=1), axis=1)
+
+
+def _hides_series(table: Any, options: SeriesOptions, targets: Sequence[str], gaps: Floats) -> bool:
+    """Whether the repeated times belong to several series whose labels mostly agree, such as rare sales."""
+    if np.mean(gaps == 0) <= REPEATED_SHARE_MAX or (structure := _detect(table, targets)) is None:
+        return False
+    return structure.group not in (None, options.group) and structure.time == options.time
 
 
 def _detect(table: Any, targets: Collection[str]) -> Structure | None:
@@ -135,10 +181,8 @@ def _parse_horizon(horizon: Span | None) -> Span | None:
     return horizon
 
 
-def _why_repeated(timeline: Timeline, options: SeriesOptions, structure: Structure | None) -> str:
-    earlier, later = neighbours(timeline.groups, np.lexsort((timeline.times, timeline.groups)))
-    pair = np.argmax(timeline.times[earlier] == timeline.times[later])
-    rows = f"rows {timeline.numbers[earlier[pair]]} and {timeline.numbers[later[pair]]}"
+def _why_repeated(pair: RowNumbers, options: SeriesOptions, structure: Structure | None) -> str:
+    rows = f"rows {pair[0]} and {pair[1]}"
     columns = " and ".join(filter(None, (options.group, options.time)))
     advice = "Set --group to one column that tells the series apart, or aggregate the rows of each time"
     if structure is not None and structure.group is not None and structure.time == options.time:
@@ -192,17 +236,14 @@ def _check_horizon(horizon: Span, time: str, cadence: Cadence) -> None:
         )
 
 
-def _varying(table: Any, timeline: Timeline, label: str) -> tuple[str, ...]:
+def _varying(table: Any, timeline: Timeline, labels: Floats) -> tuple[str, ...]:
     rows = np.random.default_rng(0).permutation(table.num_rows)[:COMPARED_ROWS_MAX]
     rows = rows[np.argsort(timeline.groups[rows], kind="stable")]
     sample, groups = table.take(rows), timeline.groups[rows]
-    outcome = values_of(Input(label, "numeric"), sample)
-    if np.isnan(outcome).all():
-        outcome = values_of(Input(label, "categorical"), sample)
     strengths = {}
     for name in sample.column_names:
         values = values_of(Input(name, "numeric"), sample)
         is_present = ~np.isnan(values)
         if np.any((np.diff(values[is_present]) != 0) & (np.diff(groups[is_present]) == 0)):
-            strengths[name] = rank_correlation(values, outcome)
+            strengths[name] = rank_correlation(values, labels[rows])
     return tuple(sorted(strengths, key=lambda name: -strengths[name]))

@@ -10,20 +10,26 @@ from node.app.authoring.drafts.columns import Input, within_column_limit
 from node.app.authoring.drafts.errors import JobDraftError
 from node.app.authoring.drafts.series.features import choose_features
 from node.app.authoring.drafts.series.log import MONTH_S, Cadence, Log, SeriesOptions
+from node.app.authoring.drafts.series.naive import parse_rule
 from node.app.text.units import counted
 from node.learning.data.dates import DAY_S
 from node.learning.data.parsing import format_names
 from node.learning.data.structure import Structure
-from node.learning.spec.history import INPUTS_MAX, SERIES_SINCE, History
+from node.learning.spec.history import INPUTS_MAX, SERIES_SINCE, History, Naive
+from node.learning.spec.history_text import describe_rule
 from node.learning.spec.settings import Latest
 from node.learning.spec.spans import kind_of, length_of
 
 FEW_GROUPS: Final = 15
-LABEL_FEATURES_MAX: Final = 24
+LABEL_FEATURES_MAX: Final = 28
 """The places among a model's inputs that a forecast keeps for the label's history."""
 CYCLES_S: Final = {"hour": DAY_S, "weekday": 7 * DAY_S, "month": 12 * MONTH_S}
 """After how long each part of a date repeats."""
 _IS_GROUP: Final = "it identifies the groups, and the model must work for new ones"
+_PRIVATE_WITHOUT_RULE: Final = (
+    "a private draft cannot choose a naive rule from the rows, so the model predicts the label itself. It is usually "
+    "more accurate if it corrects one: draft again with options such as --naive seasonal=7d --smallest-unit 1"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +64,37 @@ def plan_series(
         return _without_history(plan, reason)
     if log.cadence is None:
         return _without_history(plan, log.why_no_cadence)
+    naive = _naive(log, label, is_private=is_private)
     if not is_private:
-        return _as_relative(_with_history(plan, label, log.cadence, log.varying), label)
+        if log.repeats:
+            plan = _noted(plan, "some rows repeat the time and the label of another, so the history counts them once")
+        return _with_history(plan, label, log.cadence, log.varying, naive)
+    if naive is None and options.horizon is not None and label.kind == "numeric":
+        plan = _noted(plan, _PRIVATE_WITHOUT_RULE)
     # Apart from the step, the published features must not depend on the rows.
     plan = _noted(plan, f"the step, {log.cadence.step}, is published without noise, so it must be public knowledge")
-    return _with_history(plan, label, Cadence(log.cadence.step, True, math.inf), [column.name for column in inputs])
+    names = [column.name for column in inputs]
+    return _with_history(plan, label, Cadence(log.cadence.step, True, math.inf), names, naive)
+
+
+def _naive(log: Log, label: Input, *, is_private: bool) -> Naive | None:
+    """The rule of the options, completed from the rows unless the job is private. Raises `JobDraftError`."""
+    options = log.options
+    given = {} if options.naive is None else dict(parse_rule(options.naive))
+    if options.smallest_unit is not None:
+        given["smallest_unit"] = float(options.smallest_unit)
+    if label.kind != "numeric" and given:
+        raise JobDraftError(f"--naive and --smallest-unit need a numeric label, but {label.name} has classes")
+    if label.kind != "numeric" or log.naive is None or (is_private and not given):
+        return None
+    if is_private and given.keys() != Naive.model_fields.keys():
+        raise JobDraftError("a private draft takes nothing from the rows, so give both --naive and --smallest-unit")
+    naive = Naive.model_validate(dict(log.naive) | given)
+    assert log.cadence is not None, "the rule was chosen for it"
+    step = log.cadence.step
+    if naive.span is not None and (kind_of(naive.span) != kind_of(step) or length_of(naive.span) < length_of(step)):
+        raise JobDraftError(f"--naive {options.naive} does not fit the step, {step}; use a multiple of the step")
+    return naive
 
 
 def _noted(plan: SeriesPlan, *notes: str) -> SeriesPlan:
@@ -132,7 +164,9 @@ def _without_history(plan: SeriesPlan, reason: str) -> SeriesPlan:
     return _noted(plan, f"the job has no history features: {reason}")
 
 
-def _with_history(plan: SeriesPlan, label: Input, cadence: Cadence, varying: Sequence[str]) -> SeriesPlan:
+def _with_history(
+    plan: SeriesPlan, label: Input, cadence: Cadence, varying: Sequence[str], naive: Naive | None
+) -> SeriesPlan:
     options = plan.declared
     inputs = tuple(_time_input(one, cadence, plan) if one.name == options.time else one for one in plan.inputs)
     inputs = _with_some_input(inputs, options)
@@ -147,18 +181,21 @@ def _with_history(plan: SeriesPlan, label: Input, cadence: Cadence, varying: Seq
         reason = "it has too many columns" if sources else "no numeric input changes over time"
         return _without_history(plan, reason)
     known = tuple(name for name in taken if name in options.known and name != options.time)
-    history = History(step=cadence.step, known=known, features=tuple(features))
-    if namesakes := taken.keys() & {feature.name for feature in history.derived()}:
+    is_forecast = options.horizon is not None
+    history = History(step=cadence.step, known=known, features=tuple(features), every_step=is_forecast, naive=naive)
+    if namesakes := taken.keys() & {feature.name for feature in history.derived(label.name)}:
         reason = "a history feature of this name replaces it"
         inputs = tuple(Input(one.name, why_not=reason) if one.name in namesakes else one for one in inputs)
-        return _with_history(replace(plan, inputs=inputs), label, cadence, varying)
+        return _with_history(replace(plan, inputs=inputs), label, cadence, varying, naive)
     if options.horizon is not None and measured:
         plan = _noted(
             plan,
-            f"the forecast sees {format_names(measured)} only as of {options.horizon} earlier. If a column is known "
+            f"the forecast sees {format_names(measured)} only up to the time when it is made. If a column is known "
             "in advance, such as a holiday, draft again with --known COLUMN",
         )
-    plan = _noted(replace(plan, history=history), _summary(history, sources))
+    plan = _noted(replace(plan, history=history), _summary(history, label, sources))
+    if naive is not None:
+        plan = _noted(plan, f"the model corrects a naive forecast: the {describe_rule(naive)}")
     if options.horizon is None:
         return plan
     return _noted(
@@ -168,15 +205,8 @@ def _with_history(plan: SeriesPlan, label: Input, cadence: Cadence, varying: Seq
     )
 
 
-def _as_relative(plan: SeriesPlan, label: Input) -> SeriesPlan:
-    """A model predicts poorly at levels that it hasn't seen, and a steady series loses nothing by this."""
-    if plan.history is None or plan.declared.horizon is None or label.kind != "numeric":
-        return plan
-    return replace(plan, history=plan.history.model_copy(update={"relative": True}))
-
-
-def _summary(history: History, sources: Sequence[str]) -> str:
-    derived = list(history.derived())
+def _summary(history: History, label: Input, sources: Sequence[str]) -> str:
+    derived = list(history.derived(label.name))
     summary = f"the step is {history.step}, and [recipe.history] adds {counted(len(derived), 'feature')}"
     if skipped := set(sources) - {feature.source for feature in derived}:
         summary += f". To limit the model's size, it leaves out {counted(len(skipped), 'column')}"

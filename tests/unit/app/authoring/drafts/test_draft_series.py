@@ -11,6 +11,7 @@ from pyarrow import csv
 
 from node.app.authoring.drafts.job import JobDraftError, draft_from_rows, draft_from_schema
 from node.app.authoring.drafts.series import SeriesOptions
+from node.app.authoring.files.job_forms import form_of
 from node.app.authoring.files.jobfile import terms_from_file
 from node.learning.data.table import read_rows
 from node.learning.spec.families import TABULAR, TREES
@@ -83,7 +84,7 @@ def test_forecast_holds_out_the_latest_rows_and_lags_by_seasons(draft):
 @pytest.mark.parametrize(
     ("times", "horizon", "step", "lag"),
     [
-        (HOURS, "90min", "1h", "2h"),
+        (HOURS, "90min", "1h", "1d"),
         ([time + timedelta(seconds=number**2 % 23) for number, time in enumerate(HOURS)], "1h", "1h", "1d"),
         ([START + timedelta(day) for day in range(200) if day % 7 < 5], "1w", "1d", "14d"),
         ([int(f"{START + timedelta(day):%Y%m%d}") for day in range(200)], "1d", "1d", "7d"),
@@ -103,7 +104,7 @@ def test_step_and_lags_follow_the_times(draft, times, horizon, step, lag):
 
 def test_irregular_times_get_windows_instead_of_lags(draft):
     recipe, _ = draft(log(np.random.default_rng(0).exponential(size=300).cumsum()), time="t", horizon=5)
-    assert {feature.summary for feature in recipe.derived} == {"last", "mean"}
+    assert {feature.summary for feature in recipe.derived} == {"last", "mean", "step", "start", "scale", "error"}
 
 
 @pytest.mark.parametrize("classes", [(0, 1), ("ok", "worn", "failed")])
@@ -184,10 +185,16 @@ def test_repeated_times_are_split_without_history(draft):
     [
         ({"time": None}, "--horizon needs --time"),
         ({"horizon": None, "known": ["price"]}, "--known applies only to a forecast"),
+        ({"horizon": None, "naive": "last"}, "--naive applies only to a forecast"),
+        ({"naive": "seasonal"}, "--naive must be last, seasonal=SPAN or mean=SPAN"),
+        ({"naive": "mean=soon"}, "--naive must be"),
+        ({"naive": "mean=5"}, "--naive mean=5 does not fit the step"),
+        ({"smallest_unit": 0}, "--smallest-unit must be a positive number"),
+        ({"naive": "last", "epsilon": 4.0}, "give both --naive and --smallest-unit"),
         ({"known": ["y"]}, "the model predicts y"),
         ({"group": "t"}, "--group and --time are both t"),
         ({"group": "units"}, "the closest one is 'unit'"),
-        ({"group": None}, "such as rows 1 and 101.*--group unit"),
+        ({"group": None}, r"such as rows \d*1 and \d+1.*--group unit"),
         ({"group": None, "epsilon": 4.0}, "needs --group as its privacy unit"),
         ({"horizon": "tomorrow"}, "not a span of time"),
         ({"horizon": "nan"}, "not a span of time"),
@@ -199,3 +206,90 @@ def test_repeated_times_are_split_without_history(draft):
 def test_invalid_options_are_explained(draft, change, message):
     with pytest.raises(JobDraftError, match=message):
         draft(log(HOURS[:100], 3), **FORECAST | change)
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize(
+    ("series", "rule", "unit"),
+    [
+        (lambda noise: noise.cumsum().round(2), "last", 0.01),
+        (lambda noise: (100 * np.sin(np.arange(len(noise)) * np.pi / 12) + noise).round(), "seasonal", 1),
+        (lambda noise: 20 * (noise > 1) + 10 * (noise > 2), "mean", 10),
+    ],
+    ids=["random walk", "daily cycle", "intermittent"],
+)
+def test_rule_and_unit_come_from_the_training_rows(draft, series, rule, unit):
+    random = np.random.default_rng(0)
+    values = series(random.normal(size=len(HOURS))).astype(float)
+    values[-len(HOURS) // 5 :] = 1e4 * random.normal(size=len(HOURS) // 5)
+
+    recipe, _ = draft({"t": HOURS, "y": values}, time="t", horizon="3h")
+
+    assert (recipe.naive.rule, recipe.naive.smallest_unit) == (rule, unit)
+
+
+@pytest.mark.tier("release")
+def test_private_draft_takes_the_rule_only_from_options(draft):
+    without, text = draft(log(HOURS[:40], 20), epsilon=4.0, **FORECAST)
+    given, _ = draft(log(HOURS[:40], 20), epsilon=4.0, naive="seasonal=1d", smallest_unit=5, **FORECAST)
+
+    assert without.naive is None
+    assert "--naive seasonal=7d --smallest-unit 1" in text
+    assert given.naive.model_dump() == {"rule": "seasonal", "span": "1d", "smallest_unit": 5}
+
+
+def with_weather(count):
+    """An hourly log whose weather lasts for some hours. An hour with two kinds of weather has two rows."""
+    random = np.random.default_rng(0)
+    hours = np.sort(np.concatenate([np.arange(count), np.flatnonzero(random.random(count) < 0.15)]))
+    kinds = np.repeat(random.integers(4, size=count), 12)[hours] + (np.diff(hours, prepend=-1) == 0)
+    return {
+        "t": [HOURS[hour] for hour in hours],
+        "weather": np.array(["clear", "clouds", "rain", "mist", "snow"])[kinds],
+        "y": random.integers(5000, size=count)[hours],
+    }
+
+
+@pytest.mark.tier("release")
+def test_repeats_with_equal_labels_are_one_series(draft):
+    recipe, text = draft(with_weather(1000), time="t", horizon="24h")
+
+    assert (recipe.group, recipe.history.step) == (None, "1h")
+    assert "the history counts them once" in text
+
+
+@pytest.mark.tier("release")
+def test_values_that_take_turns_are_no_group(draft):
+    columns = with_weather(1000)
+
+    recipe, text = draft(columns)
+
+    assert recipe.held_out == Latest(latest="t")
+    assert "--group" not in text
+    with pytest.raises(JobDraftError, match="Set --group to one column"):
+        draft(columns | {"y": np.arange(len(columns["y"]))}, time="t", horizon="24h")
+
+
+@pytest.mark.tier("release")
+def test_series_with_equal_labels_still_need_their_group(draft):
+    columns = log(HOURS[:300], 3)
+    columns["y"] = (np.arange(900) % 250 == 7) * 1.5
+
+    with pytest.raises(JobDraftError, match="use --group unit"):
+        draft(columns, time="t", horizon="3h")
+
+
+@pytest.mark.tier("release")
+def test_network_before_protocol_7_gets_a_forecast_at_the_horizon(draft):
+    recipe, _ = draft(log(HOURS, 2), **FORECAST | {"horizon": "36h"})
+    form, fields = form_of(recipe.family), recipe.model_dump(mode="json")
+
+    older, (note,) = form.for_protocol(fields, 6)
+
+    assert "`every_step` needs protocol version 7" in form.why_too_new(recipe, 6)
+    assert not form.why_too_new(JobSpec.from_json(older).recipe, 6)
+    assert older["history"].keys() == {"step", "features", "relative"}
+    assert older["history"]["features"][0].keys() == {"columns", "last", "lags", "mean"}
+    assert older["history"]["features"][0]["lags"] == ["37h", "38h", "2d", "60h", "3d", "7d", "204h", "14d"]
+    assert "lepton network upgrade" in note
+    assert form.for_protocol(fields, 7) == (fields, ())

@@ -1,0 +1,51 @@
+"""Computes the result of `Models.predict`. The daemon must not import this module, which can load torch."""
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+from node.api.session import Session
+from node.api.training.predictions import Predictions
+from node.app.tasks.allowlist import local_learner
+from node.base.buffers.views import Buffer
+from node.learning.evaluation.predict import column_descriptions, columns_of, interval_columns
+from node.learning.evaluation.predict import predict as predict_in_process
+from node.learning.evaluation.series.future import future_steps
+from node.learning.evaluation.series.intervals import require_intervals
+from node.learning.evaluation.thresholds import Threshold
+from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import open_model
+from node.learning.worker import one_shot
+
+
+class Predictor:
+    """A model file with the options of a prediction. Creating it checks that they fit the model."""
+
+    def __init__(
+        self, session: Session, model: Buffer, *, threshold: float | str | None, future: bool, interval: float | None
+    ) -> None:
+        self._session = session
+        self._model = model
+        self._spec = JobSpec.within(open_model(model)[0])
+        self._threshold = None if threshold is None else Threshold.parse(self._spec.recipe, threshold)
+        self._future = future
+        self._interval = interval
+        if interval is not None:
+            require_intervals(self._spec.recipe, interval)
+
+    def predict(self, source: Path, accepted: Sequence[str], hints: Sequence[str]) -> Predictions:
+        """Predict the rows of a file. Raises `LearnerError`."""
+        model, say, future = self._model, self._session.say, self._future
+        predict = predict_in_process
+        if self._spec.family.runs_program:
+            # A custom program runs in a sandboxed subprocess.
+            predict = partial(one_shot.predict, local_learner(self._session.folder))
+        answers = predict(model, source, say, accepted=accepted, read_as=hints, future=future)
+        columns = columns_of(answers, model, self._threshold)
+        meanings = {name: text for name, text in column_descriptions(model, self._threshold).items() if name in columns}
+        if self._interval is not None:
+            bounds, texts = interval_columns(model, source, answers, self._interval, say, read_as=hints, future=future)
+            columns |= bounds
+            meanings |= texts
+        steps = future_steps(self._spec.recipe, source, hints) if future else None
+        return Predictions(answers, columns, meanings, source, self._spec.loads_data, steps=steps)

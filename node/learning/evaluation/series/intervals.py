@@ -1,0 +1,112 @@
+"""Prediction intervals of a forecast, from its errors on one member's own rows (split conformal prediction).
+
+The errors are in each series' scale, so that large and small series share them. They are measured at the steps 1, 2, 4
+and so on, and the bounds are interpolated between those.
+"""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+
+from node.base.ml.ports import LearnerError
+from node.learning.backends import backend_for
+from node.learning.backends.interface import Model
+from node.learning.data.anchors import scales_of
+from node.learning.data.arrays import Floats, Indices
+from node.learning.data.history.features import at_step, steps_of
+from node.learning.data.holdout import HOLDOUT_DIVISOR
+from node.learning.data.rows import Rows
+from node.learning.data.split import periods
+from node.learning.evaluation.reports import Coverage
+from node.learning.evaluation.series.periods import times_of
+from node.learning.spec.recipe import Recipe
+
+USUAL_LEVEL: Final = 0.9
+
+
+class TooFewErrors(LearnerError):
+    """The rows are too few for an interval of this level."""
+
+
+@dataclass(frozen=True, slots=True)
+class Calibration:
+    """The quantiles of a forecast's scaled errors at some steps."""
+
+    steps: tuple[int, ...]
+    lower: tuple[float, ...]
+    upper: tuple[float, ...]
+
+    def bounds(self, recipe: Recipe, rows: Rows, forecasts: Floats) -> tuple[Floats, Floats]:
+        """The bounds of these rows' forecasts. They are NaN while nothing is known about a row's group."""
+        steps, scales = steps_of(recipe, rows), scales_of(recipe, rows)
+        scales = np.where(scales > 0, scales, np.nan)
+        lower = forecasts + scales * np.interp(steps, self.steps, self.lower)
+        upper = forecasts + scales * np.interp(steps, self.steps, self.upper)
+        return lower, upper
+
+
+def require_intervals(recipe: Recipe, level: float) -> None:
+    """Raise `LearnerError` unless the model can give intervals of this level."""
+    if not 0 < level < 1:
+        raise LearnerError(f"--interval must be between 0 and 1, such as 0.9; got {level:g}.")
+    if recipe.naive is None:
+        raise LearnerError(
+            "--interval needs a forecast of a number whose recipe has `naive`. Draft its job with --horizon, and run "
+            "it under protocol version 7."
+        )
+
+
+def calibrate_on_latest(model: Model, log: Rows, level: float, note: Callable[[str], None]) -> Calibration:
+    """Calibrate on the latest fifth of a log's labelled rows, which a job holds out. Raises `LearnerError`."""
+    assert log.label_history is not None, "a forecast reads the labels"
+    labelled = np.flatnonzero(~np.isnan(log.label_history))
+    latest = labelled[periods(times_of(log).times[labelled], HOLDOUT_DIVISOR) == 0]
+    calibration = _calibrate(model, log, latest, log.label_history[latest], level)
+    note(
+        f"the intervals assume errors like those in the latest {len(latest):,} labelled rows of this log. They are too "
+        "narrow if the series changes, or if the model was trained on these rows"
+    )
+    return calibration
+
+
+def calibrate_and_test(model: Model, rows: Rows, scored: Indices, level: float) -> tuple[Calibration, Coverage]:
+    """Calibrate on the earlier half of the `scored` rows, and test on the later half. Raises `TooFewErrors`."""
+    assert rows.labels is not None
+    is_later = periods(times_of(rows).times[scored], 2) == 0
+    earlier, later = scored[~is_later], rows.part(scored[is_later])
+    calibration = _calibrate(model, rows, earlier, rows.labels[earlier], level)
+    lower, upper = calibration.bounds(model[0].recipe, later, _forecasts(model, later))
+    tested = int(np.count_nonzero(~np.isnan(lower)))
+    actual = rows.labels[scored[is_later]]
+    covered = int(np.count_nonzero((lower <= actual) & (actual <= upper)))
+    return calibration, Coverage(level, tested, covered / max(tested, 1))
+
+
+def _calibrate(model: Model, rows: Rows, chosen: Indices, actual: Floats, level: float) -> Calibration:
+    recipe = model[0].recipe
+    assert recipe.last_step is not None, "`naive` needs `every_step`"
+    steps = sorted({*(1 << power for power in range(recipe.last_step.bit_length())), recipe.last_step})
+    lower, upper = [], []
+    for step in steps:
+        part = at_step(recipe, rows, step).part(chosen)
+        scales = scales_of(recipe, part)
+        has_scale = scales > 0
+        rank = math.floor(round((has_scale.sum() + 1) * (1 - level) / 2, 6))
+        if rank < 1:
+            needed = math.ceil(round(2 / (1 - level), 6)) - 1
+            raise TooFewErrors(
+                f"A {100 * level:g}% interval needs the errors of {needed:,} rows at each step, but there are "
+                f"{has_scale.sum():,} at step {step}. Pass a longer log, or choose a lower --interval."
+            )
+        errors = np.sort((actual - _forecasts(model, part))[has_scale] / scales[has_scale])
+        # Even after a period of errors of one sign, the interval contains the forecast.
+        lower.append(min(float(errors[rank - 1]), 0.0))
+        upper.append(max(float(errors[-rank]), 0.0))
+    return Calibration(tuple(steps), tuple(lower), tuple(upper))
+
+
+def _forecasts(model: Model, rows: Rows) -> Floats:
+    return np.asarray(backend_for(model[0].recipe).predict(model, rows, lambda _note: None), np.float64)
