@@ -141,3 +141,7 @@ def _risk(job: Job, spec: JobSpec) -> Iterator[str]:
             "review-risk-history",
             "History features copy a row's values to later rows, so a column's statistics can describe a single row.",
         )
+    if spec.corrects_naive_rule and not job["privacy"]:
+        yield Message.note(
+            "review-risk-scales", "Rows of your larger series weigh more, up to ten times your average row."
+        )

@@ -127,6 +127,12 @@ class JobSpec:
         return self.is_training and self._fields.get("horizon") is not None
 
     @property
+    def corrects_naive_rule(self) -> bool:
+        """Whether the recipe is a forecast with `naive`."""
+        history = self._fields.get("history")
+        return self.is_training and isinstance(history, dict) and history.get("naive") is not None
+
+    @property
     def has_history(self) -> bool:
         """Whether a row's inputs include values of earlier rows."""
         return self.is_training and self._fields.get("history") is not None
@@ -206,12 +212,9 @@ class JobSpec:
     @property
     def is_tree_loss_weighted(self) -> bool:
         """Whether sample weights, class weights or a forecast's scales enter a tree job's pooled losses."""
-        history = self._fields.get("history")
-        if isinstance(history, dict) and history.get("naive") is not None:
-            return True
         trees = self.trees
         class_weights = set() if trees is None else {trees.scale_pos_weight, *trees.class_weights.values()}
-        return self.weight_column is not None or bool(class_weights - {1})
+        return self.weight_column is not None or self.corrects_naive_rule or bool(class_weights - {1})
 
     @cached_property
     def privacy(self) -> Privacy | None:

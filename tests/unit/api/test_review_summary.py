@@ -158,6 +158,16 @@ def test_only_a_job_with_history_and_without_privacy_has_the_risk_of_lags():
     assert ["can describe a single row" in risk for risk in risks] == [True, False, False]
 
 
+def test_review_says_that_a_forecast_weights_rows_by_their_scale():
+    history = {"step": "1d", "every_step": True, "naive": {"rule": "seasonal", "span": "7d", "smallest_unit": 1}}
+    recipe = LOGISTIC | {"label": {"kind": "numeric", "name": "load"}, "time": "day", "horizon": "7d"}
+
+    review = job_review(JOB | {"recipe": recipe | {"history": history}}, DATA)
+
+    assert "larger series weigh more" in dict(review.summary)["Main risk"]
+    assert dict(review.details)["corrects the naive rule"] == "seasonal 7d"
+
+
 def test_review_names_group_and_time_columns():
     recipe = LOGISTIC | {"group": "machine", "time": "day", "horizon": "7d", "history": {"step": "1d"}}
 
