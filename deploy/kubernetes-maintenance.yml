@@ -1,5 +1,6 @@
 # Mounts the member's volume without a daemon, for repairs and restores. Scale the StatefulSet to 0 first.
-# Use the image and LEPTON_DIR of your kubernetes.yml, which explains the settings. See docs/kubernetes.md.
+# Use the image and LEPTON_DIR of your kubernetes.yml, which explains the settings.
+# See docs/deploy.md#run-a-member-on-kubernetes.
 apiVersion: v1
 kind: Pod
 metadata: {name: lepton-maintenance}

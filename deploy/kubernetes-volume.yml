@@ -1,4 +1,5 @@
-# An empty volume to restore into, which the StatefulSet then adopts by its name. See docs/kubernetes.md.
+# An empty volume to restore into, which the StatefulSet then adopts by its name.
+# See docs/deploy.md#run-a-member-on-kubernetes.
 # It is not in the maintenance pod's file, because `kubectl delete --filename` would then delete the member.
 apiVersion: v1
 kind: PersistentVolumeClaim

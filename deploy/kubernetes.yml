@@ -1,4 +1,4 @@
-# Runs one member. See docs/kubernetes.md for how to add it to a network.
+# Runs one member. See docs/deploy.md#run-a-member-on-kubernetes for how to add it to a network.
 # Set ORG and ADDRESS first: they are written to the member's card.
 apiVersion: v1
 kind: Service

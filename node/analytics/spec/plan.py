@@ -98,7 +98,8 @@ class NumericColumn(Strict):
     date: StrictBool = False
     """Whether it has dates. Queries cannot use those, but derived columns can."""
     identifier: StrictBool = False
-    """Whether it has ids, as text or numbers. Results count them, but never show them. See docs/repeated-rows.md."""
+    """Whether it has ids, as text or numbers. Results count them, but never show them. See
+    docs/statistics.md#repeated-rows."""
     expression: _Expression = ""
     """Derives the column from others, such as `weight / (height / 100)^2`. See docs/derived-columns.md."""
     label: Name | None = None

@@ -43,7 +43,7 @@ class Compute(BaseModel):
     """The monthly spending limit, at which the cluster is shut down. Cloud clusters require it."""
     allow_plaintext: bool = False
     """Start a cloud cluster even without TLS. Anyone who reaches its scheduler can then read your rows. See
-    docs/clouds.md#require-tls."""
+    docs/distributed-training.md#require-tls."""
     idle_s: Annotated[int, Field(ge=1)] = 600
     """The cluster shuts down after this many idle seconds."""
     start_s: Annotated[int, Field(ge=1)] = 900
