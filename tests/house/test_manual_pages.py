@@ -98,6 +98,18 @@ def test_table_of_protections_matches_the_model_families():
         assert table[name]["Differential privacy"] == ("Yes" if is_private else "No")
 
 
+def test_figures_in_the_readme_are_those_of_the_manual():
+    readme = (ROOT / "README.md").read_text()
+    demo = (DOCS / "try.md").read_text()
+    scores = re.findall(r"0\.\d{3}", re.search(r"^\| AUC .*$", readme, re.MULTILINE)[0])
+    ratios = dict(re.findall(r"\| hivemind,? ([^|]+) \| \**([\d.]+)", chart.PAGE.read_text()))
+
+    assert len(scores) == 6
+    assert [score for score in scores if score not in demo] == []
+    assert f"{ratios['uncompressed']} of the time" in readme
+    assert f"{ratios['with float16']} times as long" in readme
+
+
 def test_chart_of_benchmarks_is_current():
     assert chart.CHART.read_text() == chart.draw(chart.PAGE.read_text()), "run `scripts/docs --generate`"
 
