@@ -56,6 +56,7 @@ PAGES: Mapping[str, Sections] = {
         "Temporal split": recipe_settings.Latest,
         "`[recipe.history]`": history.History,
         "`[[recipe.history.features]]`": history.Features,
+        "Naive rule": history.Naive,
         "`[recipe.metric]`": recipe_settings.Metric,
         "`[recipe.start]`": recipe_settings.Start,
         "`[recipe.evaluation]`": EvaluationSettings,
