@@ -1,4 +1,4 @@
-"""Form handling: maps dashboard forms to methods of the Python client.
+"""Form handling: maps dashboard forms to methods of the Python client, or to one of the `HANDLERS`.
 
 A form posts to `/do/TOPIC.METHOD`, and may have only the fields that the operation's row declares. If the client asks
 for confirmation, the prompt is shown with a button that resubmits the fields along with a digest of the prompt. A slow
@@ -6,7 +6,7 @@ action continues behind a page that waits for it, and reloading a page doesn't r
 """
 
 import hashlib
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping
 from functools import cache, partial
 from typing import Any, NotRequired
 from urllib.parse import parse_qsl, quote, urlencode
@@ -25,16 +25,17 @@ from node.api.oversight.purging import summary
 from node.app.operations.table import OPERATIONS, form_actions
 from node.base.errors import EXPLAINED, describe_errors
 from node.edge.rpc import AWAITS_SECOND, Outcome
+from node.web import drafting, scoring
 from node.web.api.calls import CallRefused, Calls, Change, Running
-from node.web.dispatch import Unconfirmed, digest_of, perform, review_without_paths
-from node.web.pages import Pages
+from node.web.dispatch import Handler, Unconfirmed, digest_of, perform, review_without_paths
+from node.web.pages import PageData, Pages
 from node.web.permissions import Forbidden, require_role, without_paths
 from node.web.remedies import controls_for
 from node.web.uploads import Uploads
 
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
-) | {"org", "card", "motion", "study", "query", "approval", "permit", "subject", "linkage", "submission"}
+) | {"org", "card", "motion", "study", "query", "approval", "permit", "subject", "linkage", "submission", "stored"}
 """The fields that identify what an action applies to."""
 LOGGED_CHARACTERS_MAX = 200
 FORM_BYTES_MAX = 1 << 20
@@ -49,6 +50,12 @@ LINES = "[lines]"
 """The suffix of a field that has a list argument's items on separate lines."""
 PAIR = "[="
 """The field `ARGUMENT[=NAME]` adds the item `NAME=VALUE` to a list argument, unless it is empty."""
+HANDLERS: Mapping[str, Handler] = {
+    "jobs.new": drafting.next_step,
+    "jobs.propose_draft": drafting.propose,
+    "models.predict_here": scoring.predict,
+}
+"""The forms that are not a method of the client. One that returns a page gets its submitted `fields` there."""
 
 
 class Actions:
@@ -109,7 +116,11 @@ class Actions:
             if action == "agreements.draft" and "document" not in arguments:
                 # The form has a salt before it has a document.
                 arguments.pop("salt", None)
-            outcome = await perform(request, action, _validated(action, arguments), confirmed_digest, remarks)
+            validated = _validated(action, arguments)
+            outcome = await perform(request, action, validated, confirmed_digest, remarks, HANDLERS.get(action))
+            if action == "jobs.new":
+                # Keep the upload for the next step.
+                finished_uploads.clear()
         except Forbidden:
             raise
         except Unconfirmed as unconfirmed:
@@ -124,6 +135,7 @@ class Actions:
                 "needs_two": needs_two and bool(unconfirmed.question.rows or review),
                 "review": review and review_without_paths(request, review),
                 "question": unconfirmed.question,
+                "action": action,
                 "deletes": action in ("member.purge", "data.remove"),
                 "fields": [*resubmitted, (SEEN, digest_of(unconfirmed.question))],
                 "back": back,
@@ -138,12 +150,14 @@ class Actions:
             if remedies := controls_for(why, action):
                 # Keep the uploads for the next attempt. It asks again only if the remedies change the question.
                 finished_uploads.clear()
-                facts |= {"remedies": remedies, "fields": fields}
+                facts |= {"remedies": remedies, "fields": fields, "approves": action.endswith(".approve")}
             return self._pages.render(request, "outcome.html", "Action failed", facts, 422)
         finally:
             self._uploads.remove(finished_uploads)
         self._pages.clear_cache()
         logged["outcome"] = "done"
+        if isinstance(outcome, PageData):
+            return self._pages.render(request, outcome.template, outcome.title, {**outcome.facts, "fields": fields})
         if isinstance(outcome, Outcome):
             logged["transaction"] = outcome.id
             remarks += _unread_notes(request, outcome)

@@ -1,10 +1,13 @@
-"""The data that an operator can choose from, to approve a job or a study."""
+"""The data that a user can choose from, to approve a job or a study, to draft a job, or to predict."""
 
 from pathlib import Path
 
-from node.api import Member
+from starlette.requests import Request
+
+from node.api import InvalidArgument, Member
 from node.app.folder.data_links import data_files, data_folders
 from node.base.parquet_folders import is_parquet_folder
+from node.base.threads import run_in_thread
 
 DATA_CHOICES_MAX = 500
 
@@ -20,3 +23,21 @@ def offered_paths(folder: Path, *, with_folders: bool = False) -> list[str]:
     paths = (*folders, *data_files(folder))
     # A form cannot send other names back unchanged.
     return [path for path in paths if path.isprintable()][:DATA_CHOICES_MAX]
+
+
+async def stored_choices(member: Member, request: Request) -> list[str]:
+    """The data sets and files from which the user may draft or predict. Both show rows, so only admins have any."""
+    if not request.state.user.may("models.score"):
+        return []
+    data_sets = await usable_data_sets(member, (await member.status())["org"])
+    return [*data_sets, *await run_in_thread(lambda: offered_paths(request.app.state.folder))]
+
+
+async def chosen_rows(member: Member, request: Request, upload: Path | None, stored: str) -> str:
+    """The client's argument for an upload, or for one of the `stored_choices`. Raises `InvalidArgument`."""
+    if upload is not None and not stored:
+        return str(upload)
+    if upload is not None or stored not in await stored_choices(member, request):
+        raise InvalidArgument("Either upload a file, or choose from the stored data.")
+    file = request.app.state.folder.absolute() / stored
+    return str(file) if await run_in_thread(file.exists) else stored

@@ -2,7 +2,8 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
+from itertools import groupby
 from typing import Any
 
 from node.api.shapes import Job
@@ -30,6 +31,16 @@ METRICS: Mapping[str, tuple[str, bool]] = {
 
 
 @dataclass(frozen=True, slots=True)
+class Segment:
+    """Consecutive rounds of a mean that the same members have scored."""
+
+    first: int
+    last: int
+    label: str
+    """Such as "3 of 4". Empty if all participants have scored."""
+
+
+@dataclass(frozen=True, slots=True)
 class Series:
     """A line in a chart."""
 
@@ -41,6 +52,8 @@ class Series:
     curve: Curve
     best_round: int | None = None
     """The point to circle."""
+    segments: Sequence[Segment] = ()
+    """The line breaks between them, because a mean over other members is not comparable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +83,7 @@ class Chart:
                     "colour": series.colour,
                     "style": series.style,
                     "best": series.best_round if series.best_round in series.curve else None,
+                    "segments": [asdict(segment) for segment in series.segments],
                     "values": [float(f"{series.curve[at]:.6g}") if at in series.curve else None for at in rounds],
                 }
                 for series in self.series
@@ -97,11 +111,25 @@ def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translation
         source = translate("Members publish rounded values. The mean is weighted by rows.")
     else:
         source, exact = translate("Known only to this member."), replace(exact, label=org, style="bold")
-    mean = Series(translate("Mean of members"), "ink", "bold", metrics.mean, metrics.best_round)
+    segments = segments_of(job, metrics, translate)
+    if len(segments) > 1:
+        source += " " + translate("The line breaks where other members scored, so compare only within a segment.")
+    mean = Series(translate("Mean of members"), "ink", "bold", metrics.mean, metrics.best_round, segments)
     series = [one for one in (mean, *members, exact) if one.curve]
     title = title_of(name, translate)
     heading, caption = translate("{measure} on held-out data", measure=title), _direction(name, job, translate) + source
     return Chart(heading, caption, title, series, metrics.best_round) if series else None
+
+
+def segments_of(job: Job, metrics: Metrics, translate: Translations) -> list[Segment]:
+    """Split the rounds of the mean wherever its scorers change."""
+    total = len(job["participants"])
+    segments = []
+    for scorers, run in groupby(sorted(metrics.scorers), metrics.scorers.__getitem__):
+        rounds = list(run)
+        label = translate("{count} of {all}", count=len(scorers), all=total) if len(scorers) < total else ""
+        segments.append(Segment(rounds[0], rounds[-1], label))
+    return segments
 
 
 def _member_series(job: Job, metrics: Metrics, translate: Translations) -> list[Series]:
@@ -202,10 +230,11 @@ def comparison_chart(jobs: Sequence[tuple[Job, Metrics]], key: str, translate: T
     """One metric, with a line for each job that has it."""
     name = key.partition(":")[2] or LOSS
     having = [(at, job, metrics) for at, (job, metrics) in enumerate(jobs) if key in comparable(job, metrics)]
-    series = [
-        Series(f"{job['name']} ({job['id'][:8]})", f"c{at}", "bold", comparable(job, metrics)[key], metrics.best_round)
-        for at, job, metrics in having
-    ]
+    series = []
+    for at, job, metrics in having:
+        label = f"{job['name']} ({job['id'][:8]})"
+        segments = segments_of(job, metrics, translate) if key.startswith("published:") else []
+        series.append(Series(label, f"c{at}", "bold", comparable(job, metrics)[key], metrics.best_round, segments))
     directions = {_direction(name, job, translate) for _, job, _ in having}
     caption = directions.pop() if len(directions) == 1 else ""
     if any(one.best_round in one.curve for one in series):

@@ -69,9 +69,9 @@ async def trail_csv(request: Request, filters: Mapping[str, str]) -> Response:
         async with request.app.state.exports:
             await member.audit.export(file := staging.path / "audit-trail.csv", **filters)
     except BaseException:
-        staging.remove()
+        staging.close()
         raise
-    return FileResponse(file, filename=file.name, background=BackgroundTask(staging.remove))
+    return FileResponse(file, filename=file.name, background=BackgroundTask(staging.close))
 
 
 async def run_audit(request: Request, subject: Mapping[str, str], *options: str) -> bytes:

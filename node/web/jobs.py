@@ -20,16 +20,18 @@ from node.app.jobs.selection import overall_score, why_stopped
 from node.app.jobs.terms import describe_terms
 from node.app.text.member_lists import LISTED_MAX, activity_groups, offline_members
 from node.base.errors import ExplainedError
+from node.base.messages import has_code
 from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 from node.base.sandbox.bundle import files_in, require_reviewable
 from node.edge.rpc import DaemonRefused
 from node.learning.spec.job import JobSpec
 from node.learning.spec.site_arguments import describe_bounds, listed_values
 from node.web import charts, recipes
-from node.web.approvals import offered_paths, usable_data_sets
+from node.web.approvals import offered_paths, stored_choices, usable_data_sets
 from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of
 from node.web.importances import read_importances
+from node.web.outcomes import absences, result_score, without_exact_metrics
 from node.web.pages import PageData
 from node.web.permissions import is_assigned
 from node.web.rounds import TIMED_ROUNDS, Metrics, read_curves, read_proposal_times, read_timings
@@ -41,6 +43,8 @@ LOCAL_COLUMNS_MAX = 3
 """How many of a program's other metrics the table of models shows. The chart offers all of them."""
 LOG_LINES_MAX = 50
 """How much of the end of its log a job's page shows."""
+_ROUNDS_MISSED = "rounds-missed"
+"""The code of the notes that say why a member missed rounds."""
 
 
 async def job_list(member: Member, request: Request) -> PageData:
@@ -68,6 +72,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
     notes = list(dict.fromkeys([*job["notes"], *(status["notes"] if is_worked_on else ())]))
     notes = await visible_notes(member, request, job["id"], notes)
     approval = await _approval(member, request, job, org) if can("jobs.approve") else None
+    has_result = job["state"] not in ("preparing", "training") and job["model_path"] is not None
+    predicts = has_result and not spec.family.owns_loop and can("models.predict_here")
     return PageData(
         "job.html",
         job["name"],
@@ -75,9 +81,11 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "job": job,
             "org": org,
             "ahead": ahead,
-            "loss_title": charts.loss_title(spec.tree_loss, translate, is_weighted=spec.is_tree_loss_weighted)
-            if job["boosting"]
-            else "",
+            "score": result_score(job, translate),
+            "absences": absences(job, versions, offline_members(status), translate),
+            "absence_notes": [note for note in notes if has_code(note, _ROUNDS_MISSED)],
+            "predicts": predicts,
+            "stored": await stored_choices(member, request) if predicts else [],
             "importances": await read_importances(job) if can("jobs.metrics") else None,
             "timing": timings[job["id"]],
             "approval": approval,
@@ -113,7 +121,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             # Logs, errors and notes may quote the member's data.
             "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if can("jobs.logs") else [],
             "trouble": status["trouble"] if is_worked_on and can("jobs.logs") else "",
-            "notes": notes,
+            "notes": [note for note in notes if not has_code(note, _ROUNDS_MISSED)],
         },
         is_assigned=is_own,
     )
@@ -221,12 +229,9 @@ async def _with_curves(request: Request, job: Job) -> tuple[Job, Metrics]:
             **job,
             "figures": [{**entry, "together": overall_score(job, entry)} for entry in job["figures"]],
         }, metrics
-    job = {**job, "figures": [{**entry, "here": None, "pooled_scores": None} for entry in job["figures"]]}
     if job.get("pooled_metrics"):
-        metrics = replace(metrics, mean={})
-    if job["boosting"] is not None:
-        job["boosting"] = {**job["boosting"], "training_loss": None, "validation_loss": None, "here": None}
-    return job, replace(metrics, local={}, training_loss={}, pooled={})
+        metrics = replace(metrics, mean={}, scorers={})
+    return without_exact_metrics(job), replace(metrics, local={}, training_loss={}, pooled={})
 
 
 async def _approval(member: Member, request: Request, job: Job, org: str) -> dict[str, Any] | None:

@@ -1,4 +1,4 @@
-"""The overview page: network health, items that need attention, active jobs and member connections."""
+"""The overview page: what waits for the user, running work, the latest results, and member connections."""
 
 from dataclasses import replace
 from typing import Any
@@ -6,16 +6,20 @@ from typing import Any
 from starlette.requests import Request
 
 from node.api import Member
-from node.api.shapes import Membership, Status
+from node.api.shapes import JobSummary, Membership, Status
 from node.app.text.member_lists import offline_members
 from node.web.attention import decisions, self_check, warnings
 from node.web.connection_failures import connection_failure
+from node.web.i18n import Translations, language_of
+from node.web.outcomes import result_score, without_exact_metrics
 from node.web.pages import PageData
-from node.web.permissions import without_paths
+from node.web.permissions import is_assigned, without_paths
 from node.web.rounds import read_timings
 from node.web.sessions import may
 
 ACTIVE = ("proposed", "preparing", "training")
+LISTED_MAX = 4
+"""How many ended jobs, active studies and running tasks the page lists."""
 
 
 async def now(member: Member, request: Request) -> PageData:
@@ -23,6 +27,8 @@ async def now(member: Member, request: Request) -> PageData:
     # Sequential on purpose: these run in the daemon's process, where tasks would only queue behind other work.
     status, jobs, network = await member.status(), await member.jobs.list(), await member.network.members()
     running = [job for job in jobs if job["state"] in ACTIVE]
+    ended = [job for job in jobs if job["state"] not in ACTIVE][:LISTED_MAX]
+    studies, tasks = await member.studies.list(), await member.tasks.list()
     attention = [
         replace(need, facts={name: without_paths(request, str(fact)) for name, fact in need.facts.items()})
         for need in warnings(status, with_details=may(request, "jobs.logs"))
@@ -39,11 +45,24 @@ async def now(member: Member, request: Request) -> PageData:
             "needs": attention,
             "jobs": running,
             "timings": await read_timings(request.app.state.folder, [job["id"] for job in running]),
-            "ended": [job for job in jobs if job["state"] not in ACTIVE][:3],
+            "ended": [await _result(member, request, job) for job in ended],
+            "studies": [study for study in studies if study["state"] in ("proposed", "active")][:LISTED_MAX],
+            "tasks": [task for task in tasks if task["state"] == "active"][:LISTED_MAX],
+            "has_trained": bool(jobs),
             "members": _members(status, network),
             "offline": offline_members(status),
         },
     )
+
+
+async def _result(member: Member, request: Request, job: JobSummary) -> dict[str, Any]:
+    """An ended job with the score that the user may see."""
+    if job["model"] is None:
+        return {"job": job, "score": None}
+    details = await member.jobs.get(job["id"])
+    if not may(request, "jobs.metrics", is_assigned=await is_assigned(request, "job", job["id"])):
+        details = without_exact_metrics(details)
+    return {"job": job, "score": result_score(details, Translations(language_of(request)))}
 
 
 def _linked(status: Status) -> dict[str, int] | None:

@@ -50,6 +50,11 @@ KEEPALIVE_S = 8.0
 """An idle stream gets a comment this often, because proxies close silent connections."""
 CACHED_PAGES_MAX = 64
 YEAR_S = 365 * 24 * 3_600
+DESTRUCTIVE_VERBS = frozenset(
+    {"cancel", "discard", "exclude", "leave", "purge", "refuse", "release", "remove", "revoke", "stop", "suspend"}
+    | {"withdraw"}
+)
+"""An action such as `jobs.stop` ends or deletes something, so its button doesn't look like the way forward."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +104,7 @@ class Pages:
         self._templates.globals.update(exact_risks=EXACT_RISKS, without_exact=WITHOUT_EXACT)
         self._templates.globals.update(private_limits=PRIVATE_LIMITS, without_private=WITHOUT_PRIVATE)
         self._templates.tests.update(failing=is_failing, failing_everywhere=fails_everywhere, warning=is_warning)
+        self._templates.tests.update(destructive=_is_destructive)
         self._templates.filters.update(
             utc=_utc,
             last_day=day_before,
@@ -228,6 +234,11 @@ def _set_language(request: Request, language: str) -> Response:
     response = RedirectResponse(_page_url(request), 303)
     response.set_cookie(COOKIE, language, max_age=YEAR_S, httponly=True, samesite="strict")
     return response
+
+
+def _is_destructive(action: str, fields: Mapping[str, Any]) -> bool:
+    withholds = action == "tasks.review" and fields.get("release") == "no"
+    return withholds or action.partition(".")[2] in DESTRUCTIVE_VERBS
 
 
 def _utc(time_ms: int) -> str:

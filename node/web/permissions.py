@@ -74,6 +74,7 @@ PROPOSALS: Final[Mapping[str, Literal["study", "job", "task"]]] = {
     "tasks.retry": "task",
     "studies.propose": "study",
     "jobs.propose": "job",
+    "jobs.propose_draft": "job",
     "jobs.continue_from": "job",
 }
 

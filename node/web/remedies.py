@@ -1,4 +1,4 @@
-"""Shows the remedies of an approval's refusal as checkboxes, for an approver who has no terminal."""
+"""Shows the remedies of a refusal as checkboxes, for a user who has no terminal."""
 
 from typing import Final, NamedTuple
 
@@ -19,13 +19,15 @@ LABELS: Final = {
 }
 CHOICES: Final = {
     "jobs.approve": ("missing", "real", "accept_range", "read_as"),
+    "jobs.new": ("missing", "real", "read_as"),
+    "models.predict_here": ("missing", "real", "accept_range", "read_as"),
     "studies.approve": tuple(name for name in LABELS if name != "accept_range"),
 }
-"""The arguments of each action that an approver can be offered."""
+"""The arguments of each action that a user can be offered."""
 
 
 class Control(NamedTuple):
-    """A checkbox that adds `text` to a list argument of `approve`."""
+    """A checkbox that adds `text` to a list argument of the action."""
 
     argument: str
     text: str

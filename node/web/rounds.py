@@ -68,6 +68,8 @@ class Metrics:
     training_loss: Curve
     pooled: Mapping[str, Curve] = field(default_factory=dict)
     """A tree job's loss on all members' `training` and `validation` rows. Its rounds are boosting rounds."""
+    scorers: Mapping[int, frozenset[str]] = field(default_factory=dict)
+    """The members whose scores are in each round's `mean`."""
 
 
 async def read_timings(folder: Path, jobs: Sequence[str]) -> dict[str, Timing]:
@@ -120,16 +122,19 @@ def _metrics(folder: Folder, id_: str) -> Metrics:
     rows = {approval.org: approval.rows for approval in job.approvals}
     published: dict[str, dict[int, float]] = {org: {} for org in job.terms.participants}
     mean = {}
+    scorers: dict[int, frozenset[str]] = {}
     for number, record in records.items():
         steps = {report.org: report.steps for report in (record.reported if record else ())}
         for org, one in steps.items():
             published[org][number] = selection.value_of(one)
         if (score := published_score(steps, rows, job.aggregation.max_byzantine, selection)) is not None:
             mean[number] = score
+            scorers[number] = frozenset(steps)
     pooled = read_pooled(folder.models, job.id).by_round if job.is_pooled else {}
     for number in numbers:
         if number in pooled and selection.name in pooled[number].means:
             mean[number] = pooled[number].means[selection.name]
+            scorers[number] = frozenset(pooled[number].members)
     evaluations, losses = _evaluations(folder, job), read_losses(folder.models, job.id)
     return Metrics(
         stride,
@@ -138,6 +143,7 @@ def _metrics(folder: Folder, id_: str) -> Metrics:
         published,
         _by_name({number: evaluations[number] for number in numbers if number in evaluations}),
         {number: losses[number] for number in numbers if math.isfinite(losses.get(number, math.nan))},
+        scorers=scorers,
     )
 
 

@@ -1,79 +1,89 @@
-"""Scores a data set in the vault for the HTTP API. The result has rows, so only admins get it."""
+"""Predictions for an upload, and for the member's stored data, which only admins may use."""
 
-import asyncio
-import os
-import sys
-from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, Final
 
 from starlette.requests import Request
+from starlette.responses import FileResponse, Response
 
 from node.api import InvalidArgument, Member
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import latest_record
-from node.base.environment import child_environment
+from node.base.sandbox.sandbox import why_not
 from node.base.threads import run_in_thread
-from node.web.permissions import without_paths
+from node.learning.program.catalog import is_builtin
+from node.learning.spec.job import JobSpec
+from node.web.approvals import chosen_rows
+from node.web.pages import PageData
+from node.web.row_work import run_worker
+from node.web.sessions import may
 from node.web.staging import StagingDirectory
 
 CSV_BYTES_MAX: Final = 32 << 20
 """Half of what the client accepts in a reply, which leaves room for JSON's escapes."""
-_CREDENTIALS: Final = "CREDENTIALS_DIRECTORY"
-"""Where systemd keeps the passphrase, which the command needs for the vault."""
 
 
 async def score(
     request: Request, member: Member, model: str, data_set: str, keep: Sequence[str] = (), threshold: str | None = None
 ) -> dict[str, Any]:
-    """Predict in a subprocess, because the daemon must neither load PyTorch nor run out of memory."""
+    """Score a data set in the vault, for the HTTP API."""
     folder = Folder(request.app.state.folder)
     org = read_settings(folder.root).org_id
     data = data_set if "/" in data_set else f"{org}/{data_set}"
     if await run_in_thread(lambda: latest_record(folder, org, data)) is None:
         raise InvalidArgument(f"the vault has no data set {data}")
     await member.models.file(model)
-    # The command's own entries name the server's user, not the person.
+    # The worker's own entry names only a temporary file.
     await run_in_thread(lambda: AuditTrail(folder).require("data-exported", data=data, model=model, to="HTTP API"))
-    options = [f"--dataset={data}"]
-    for column in keep:
-        options += ["--keep", column]
-    if threshold is not None:
-        options.append(f"--threshold={threshold}")
-    directory = StagingDirectory()
-    try:
+    with closing(StagingDirectory()) as directory:
         out = directory.path / "scores.csv"
-        async with request.app.state.exports:
-            notes = await _predict(request, directory.path, model, *options, f"--out={out}")
+        reply = await run_worker(request, "score", model=model, data_set=data, out=out, keep=keep, threshold=threshold)
         if out.stat().st_size > CSV_BYTES_MAX:
             raise InvalidArgument(
                 f"the scores have more than {CSV_BYTES_MAX:,} bytes. Keep fewer columns, or predict on the server"
             )
-        return {"csv": (await run_in_thread(out.read_bytes)).decode(), "notes": notes}
-    finally:
-        directory.remove()
+        return {"csv": (await run_in_thread(out.read_bytes)).decode(), "notes": reply["notes"]}
 
 
-async def _predict(request: Request, directory: Path, *arguments: str) -> list[str]:
-    """Returns the command's notes and warnings. Raises `InvalidArgument` with its error."""
-    environment = child_environment()
-    if _CREDENTIALS in os.environ:
-        environment[_CREDENTIALS] = os.environ[_CREDENTIALS]
-    folder = request.app.state.folder.absolute()
-    command = (sys.executable, "-P", "-m", "node.cli", "--dir", str(folder), "model", "predict", *arguments)
-    # Without a terminal, it cannot ask for a passphrase.
-    process = await asyncio.create_subprocess_exec(
-        *command, stdin=DEVNULL, stdout=DEVNULL, stderr=PIPE, cwd=directory, env=environment, start_new_session=True
-    )
-    try:
-        _, errors = await process.communicate()
-    finally:
-        with suppress(ProcessLookupError):
-            process.kill()
-    text = without_paths(request, errors.decode(errors="replace").strip())
-    if process.returncode:
-        raise InvalidArgument(text.removeprefix("lepton: ") or "the prediction was killed, perhaps for lack of memory")
-    return [line.removeprefix("note: ") for line in text.splitlines()]
+async def predict(
+    request: Request, member: Member, model: str, upload: Path | None = None, stored: str = "", **options: Any
+) -> PageData:
+    """Predict for the dashboard's form, and keep the file for the user to download."""
+    data = await chosen_rows(member, request, upload, stored)
+    job = await member.jobs.get(model.partition("/")[0])
+    spec = JobSpec.from_json(job["recipe"])
+    if spec.family.owns_loop:
+        # Only these have excluded layers, so no prediction reads any.
+        raise InvalidArgument("A training script or Flower app cannot predict here. Download the model instead.")
+    if spec.claims_program:
+        await _require_runnable(member, job["id"])
+    if not may(request, "models.score"):
+        # A job's name would add the missing codes of this member's approval, which are values from its data.
+        model = str((await member.models.file(model)).absolute())
+    with ExitStack() as on_failure:
+        directory = on_failure.enter_context(closing(StagingDirectory()))
+        out = directory.path / f"predictions-{job['id'][:8]}.csv"
+        reply = await run_worker(request, "predict", model=model, data=data, out=out, **options)
+        token = request.app.state.uploads.keep_result(request.state.user, directory, reply["file"])
+        on_failure.pop_all()
+    return PageData("predictions.html", "Predictions", {**reply, "job": job, "token": token, "source": Path(data).name})
+
+
+async def download(request: Request) -> Response:
+    """The file that `predict` has kept for this user: `/predictions/TOKEN`."""
+    path = request.app.state.uploads.result(request.state.user, request.path_params["token"])
+    request.state.subject = {"file": path.name}
+    return FileResponse(path, filename=path.name)
+
+
+async def _require_runnable(member: Member, job: str) -> None:
+    """A click must not run code that nobody has reviewed, or run it outside the sandbox, even with `unconfined`."""
+    program = await member.programs.get(job)
+    if not member.programs.is_allowed(program):
+        raise InvalidArgument("This model's program is not allowed at this member. Ask your administrator to allow it.")
+    is_trusted = is_builtin(program) and not program.shared
+    if not is_trusted and await run_in_thread(why_not) is not None:
+        raise InvalidArgument("This model runs a program, and this server has no sandbox. Download the model instead.")

@@ -25,6 +25,7 @@ from node.web import (
     contracts,
     data,
     decisions,
+    drafting,
     files,
     history,
     jobs,
@@ -33,6 +34,7 @@ from node.web import (
     overview,
     permits,
     resources,
+    scoring,
     studies,
     tasks,
 )
@@ -81,6 +83,8 @@ def application(
     )
     app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
     app.state.access_log = access_log
+    app.state.uploads = uploads
+    app.state.row_work = asyncio.Lock()
     return Guard(app, login, sessions, access_log, pages.notice)
 
 
@@ -96,12 +100,14 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
     return [
         page("/", overview.now, "pages.overview"),
         page("/jobs", jobs.job_list, "pages.jobs"),
+        page("/jobs/new", drafting.first_step, "jobs.new"),
         page("/jobs/compare", jobs.comparison, "pages.jobs"),
         page("/jobs/{job}", jobs.job_detail, "pages.jobs"),
         page("/jobs/{job}/program", jobs.program_source, "pages.jobs"),
         slow("/jobs/{job}/card.html", files.model_card, "model_cards.create"),
         slow("/jobs/{job}/models/{training_round:number}", files.model, "models.download"),
         slow("/jobs/{job}/log.txt", files.job_log, "jobs.logs"),
+        Route("/predictions/{token}", scoring.download, name="models.predict_here"),
         page("/studies", studies.study_list, "pages.studies"),
         page("/studies/{study}", studies.study_detail, "pages.studies"),
         page("/queries/{query}", studies.query_detail, "pages.studies"),

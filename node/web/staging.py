@@ -26,7 +26,7 @@ class StagingDirectory:
         with suppress(OSError):
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
-    def remove(self) -> None:
+    def close(self) -> None:
         """Delete the directory with its contents."""
         shutil.rmtree(self.path, ignore_errors=True)
         os.close(self._descriptor)
@@ -41,7 +41,7 @@ def staged_text(name: str, text: str) -> Iterator[Path]:
         file.write_bytes(text.encode())
         yield file
     finally:
-        directory.remove()
+        directory.close()
 
 
 def remove_abandoned() -> None:

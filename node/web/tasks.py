@@ -106,11 +106,11 @@ async def download(request: Request, member: Member, task: str) -> Response:
             write_archive(end, member.tasks.results(end["task"]), file, with_values=with_values)
 
     with ExitStack() as on_failure:
-        on_failure.callback(directory.remove)
+        on_failure.callback(directory.close)
         async with request.app.state.exports:
             await asyncio.to_thread(write)
         on_failure.pop_all()
-    return FileResponse(path, filename=path.name, background=BackgroundTask(directory.remove))
+    return FileResponse(path, filename=path.name, background=BackgroundTask(directory.close))
 
 
 async def _hides_own_runs(request: Request, member: Member, task: str) -> bool:

@@ -1,4 +1,4 @@
-"""Stores uploaded files until the action that uses them has finished.
+"""Stores uploaded files until the action that uses them has finished, and predictions until they expire.
 
 Uploads are readable only by the daemon's user. They are kept outside the member's folder, because a file inside it
 would be used in place, unencrypted.
@@ -20,6 +20,8 @@ from node.api import InvalidArgument, NotAccepted
 from node.app.operations.arguments import UPLOADS_MAX
 from node.base.errors import ExplainedError
 from node.edge.rpc.actor import caller
+from node.web.permissions import User
+from node.web.sessions import keeps_rights
 from node.web.staging import StagingDirectory
 
 PENDING_MAX = UPLOADS_MAX
@@ -52,6 +54,8 @@ class _Upload:
     size: int = 0
     expiry: asyncio.TimerHandle | None = None
     """None while it is being received."""
+    made_for: User | None = None
+    """For a result, its user with the rights that it needed. A result is never the input of an action."""
 
 
 class Uploads:
@@ -99,11 +103,29 @@ class Uploads:
     def path(self, token: str) -> Path:
         """The file with this token, which is kept for another `KEPT_S`. Raises `InvalidArgument` if it is gone."""
         upload = self._pending.get(token)
-        if upload is None or upload.expiry is None or upload.user != caller().name:
+        if upload is None or upload.expiry is None or upload.user != caller().name or upload.made_for is not None:
             raise InvalidArgument("the upload has expired; choose the file again")
         upload.expiry.cancel()
         upload.expiry = self._expiry(token)
         return upload.path
+
+    def keep_result(self, user: User, directory: StagingDirectory, name: str) -> str:
+        """Take over a directory with one file, which counts as an upload of the user. Raises `UploadFailed`."""
+        path = directory.path / name
+        size = path.stat().st_size
+        self._require_size(size)
+        self._make_room(user.name, size)
+        token = secrets.token_urlsafe(16)
+        self._pending[token] = _Upload(user.name, directory, path, size, self._expiry(token), user)
+        self.remove(self._received(user.name)[:-PENDING_MAX])
+        return token
+
+    def result(self, user: User, token: str) -> Path:
+        """The user's result with this token. Raises `InvalidArgument` if it is gone, or the user has lost a right."""
+        kept = self._pending.get(token)
+        if kept is None or kept.made_for is None or kept.user != user.name or not keeps_rights(kept.made_for, user):
+            raise InvalidArgument("These predictions are no longer available. Predict again.")
+        return kept.path
 
     @contextmanager
     def charging(self, tokens: Iterable[str]) -> Iterator[None]:
@@ -140,7 +162,7 @@ class Uploads:
         upload = self._pending.pop(token)
         if upload.expiry is not None:
             upload.expiry.cancel()
-        upload.directory.remove()
+        upload.directory.close()
 
     async def _receive(self, request: Request, upload: _Upload) -> None:
         chunks = request.stream()
@@ -163,11 +185,12 @@ class Uploads:
                 "or use the command line.",
             )
 
-    def _make_room(self, user: str) -> None:
+    def _make_room(self, user: str, added_bytes: int = 0) -> None:
         """Delete the user's oldest uploads beyond its share, but never those of others."""
-        while sum(each.size for each in self._pending.values() if each.user == user) > USER_SHARE * self._bytes_max:
+        share = USER_SHARE * self._bytes_max - added_bytes
+        while sum(each.size for each in self._pending.values() if each.user == user) > share:
             self._delete(self._received(user)[0])
-        if sum(each.size for each in self._pending.values()) > TOTAL_SHARE * self._bytes_max:
+        if sum(each.size for each in self._pending.values()) + added_bytes > TOTAL_SHARE * self._bytes_max:
             raise UploadFailed(507, "The space for uploads is in use. Try again later.")
 
     def _received(self, user: str) -> list[str]:

@@ -11,7 +11,11 @@ import pytest
 from node import web
 from node.api import InvalidArgument, Member
 from node.api.http.methods import http_method
+from node.api.jobs import Jobs
+from node.api.models import Models
 from node.app.operations.table import OPERATIONS, form_actions, http_methods
+from node.web import drafting, row_worker, scoring
+from node.web.actions import HANDLERS
 from node.web.api.endpoints import _arguments
 from node.web.dispatch import method_of
 from tests.members.test_web import served
@@ -24,8 +28,24 @@ def declared(action):
     return {*form.required, *form.optional}
 
 
+def handler_parameters(handler):
+    """A handler's own parameters, and for its `**options`, those of the functions that it passes them to."""
+    passed_to = {
+        drafting.next_step: (row_worker.draft, Jobs.draft),
+        scoring.predict: (row_worker.predict, Models.predict),
+    }
+    found = {}
+    for function in passed_to.get(handler, ()):
+        named = inspect.signature(function).parameters
+        found |= {name: each.replace(default=None) for name, each in named.items() if each.kind != each.VAR_KEYWORD}
+    own = list(inspect.signature(handler).parameters.values())[2:]
+    return found | {each.name: each for each in own if each.kind != each.VAR_KEYWORD}
+
+
 def parameters(action):
     """The parameters of the client's method. A contract's file is sent as `text`."""
+    if action in HANDLERS:
+        return handler_parameters(HANDLERS[action])
     found = dict(inspect.signature(method_of(Member(Path("unused")), action)).parameters)
     if action.startswith("contracts."):
         found["text"] = found.pop("file")

@@ -404,7 +404,7 @@ async def test_startup_deletes_the_uploads_of_a_killed_daemon_and_nothing_else(s
 
     assert staged() == sorted([link, in_use.path])
     assert (other / "rows.csv").exists()
-    in_use.remove()
+    in_use.close()
 
 
 async def test_the_grant_prompt_says_who_gets_the_rows_and_the_data_page_shows_grants_and_fetches(tmp_path):

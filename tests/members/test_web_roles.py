@@ -26,7 +26,7 @@ from tests.tools.trial_rows import trial_rows, write_trial
 FORMS = {
     "viewer": "",
     "auditor": "",
-    "analyst": "studies.propose",
+    "analyst": "studies.propose jobs.new jobs.propose_draft",
     "approver": "studies.approve studies.refuse studies.withdraw stats.approve stats.refuse jobs.approve jobs.refuse "
     "jobs.leave jobs.stop jobs.withdraw programs.allow requests.refuse requests.revoke agreements.withdraw "
     "permits.stop permits.confirm linkages.propose linkages.approve linkages.refuse linkages.stop "

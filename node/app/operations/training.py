@@ -1,8 +1,9 @@
 """The operations on jobs, their programs and their models."""
 
+from pathlib import Path
 from typing import Annotated, Any, Final
 
-from pydantic import Field
+from pydantic import Field, InstanceOf
 
 from node.app.operations.arguments import (
     APPROVAL_DATA,
@@ -20,6 +21,12 @@ from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Needs,
 from node.app.operations.row import Form, Method, Operation, Read, on_client
 
 _JOB = {"job": Id}
+_OWN_ROWS = {
+    "upload": InstanceOf[Path],
+    "stored": Annotated[Text, Needs("models.score")],
+    **dict.fromkeys(("read_as", "missing", "real"), Texts),
+}
+"""The fields that choose the rows of a draft or a prediction. Both show rows, so stored data is only for admins."""
 
 ROWS: Final = (
     Operation(
@@ -49,6 +56,26 @@ ROWS: Final = (
         form=Form({"file": FormFile}),
         commands=("job propose",),
         needs_complete=True,
+    ),
+    Operation(
+        "jobs.new",
+        ANALYST,
+        "ledger",
+        form=Form(
+            optional={
+                **_OWN_ROWS,
+                **dict.fromkeys(("label", "event", "model", "name", "purpose"), Text),
+                "epsilon": Annotated[float, Field(ge=0.01, le=1000)],
+                "participants": Texts,
+                "accept_header": bool,
+            }
+        ),
+    ),
+    Operation(
+        "jobs.propose_draft",
+        ANALYST,
+        "ledger",
+        form=Form({"text": str, "participants": Texts}, {"without": Texts, "upload": InstanceOf[Path]}),
     ),
     Operation(
         "jobs.continue_from",
@@ -181,6 +208,12 @@ ROWS: Final = (
     on_client("models.show", "model show"),
     on_client("models.export", "model export", needs_complete=True),
     on_client("models.predict", needs_complete=True),
+    Operation(
+        "models.predict_here",
+        Rule(assigned="model"),
+        "results",
+        form=Form({"model": ModelName}, {**_OWN_ROWS, "accept_range": Texts, "keep": Texts, "threshold": Text}),
+    ),
     Operation(
         "models.score",
         ADMIN,

@@ -75,12 +75,13 @@ function options(element) {
         stroke: colour(series.colour),
         width: WIDTHS[series.style],
         dash: series.style === "dashed" ? [5 * devicePixelRatio, 3 * devicePixelRatio] : undefined,
-        spanGaps: true,
+        // These gaps replace those at missing values, which the line spans.
+        gaps: (plot) => breaks(plot, element.chart.series[at].segments),
         points: { show: (plot) => plot.data[at + 1].filter((value) => value !== null).length < 2, fill: colour(series.colour) },
         value: legend(metric),
       })),
     ],
-    hooks: { draw: [(plot) => markBest(plot, element.chart)] },
+    hooks: { draw: [(plot) => markSegments(plot, element.chart), (plot) => markBest(plot, element.chart)] },
   };
 }
 
@@ -95,6 +96,39 @@ function valueRange(_, low, high) {
   if (low === null) return [null, null];
   const margin = low === high ? Math.abs(low) / 100 : 0;
   return uPlot.rangeNum(low - margin, high + margin, 0.1, true);
+}
+
+function breaks(plot, segments) {
+  const position = (round) => Math.round(plot.valToPos(round, "x", true));
+  return segments.slice(1).map((segment, at) => [position(segments[at].last), position(segment.first)]);
+}
+
+// Labels each segment that lacks members, if there is room, and draws those of one round as points.
+function markSegments(plot, chart) {
+  const { ctx, bbox } = plot;
+  const px = devicePixelRatio;
+  ctx.save();
+  ctx.font = `600 ${12 * px}px ${getComputedStyle(plot.root).fontFamily}`;
+  Object.assign(ctx, { textAlign: "left", textBaseline: "middle", strokeStyle: colour("card"), lineWidth: 4 * px, lineJoin: "round" });
+  chart.series.forEach((series, at) => {
+    if (!plot.series[at + 1].show || !series.segments.length) return;
+    ctx.fillStyle = colour(series.colour);
+    let freeFrom = 0;
+    for (const { first, last, label } of series.segments) {
+      if (first < plot.scales.x.min || first > plot.scales.x.max) continue;
+      const x = plot.valToPos(first, "x", true);
+      const y = plot.valToPos(series.values[chart.rounds.indexOf(first)], "y", true);
+      if (first === last) ctx.fill(new Path2D(`M${x - 3 * px} ${y}a${3 * px} ${3 * px} 0 1 1 0 .01`));
+      const { width } = ctx.measureText(label);
+      const left = Math.min(x, ctx.canvas.width - width);
+      if (!label || left < freeFrom) continue;
+      const top = y + (y > bbox.top + bbox.height - 22 * px ? -14 : 14) * px;
+      ctx.strokeText(label, left, top);
+      ctx.fillText(label, left, top);
+      freeFrom = left + width + 6 * px;
+    }
+  });
+  ctx.restore();
 }
 
 function markBest(plot, chart) {
@@ -127,7 +161,8 @@ function markBest(plot, chart) {
 const isPlain = (value) => value === 0 || (Math.abs(value) >= 0.01 && Math.abs(value) < 1e5);
 const metric = (value) => (value == null ? "–" : isPlain(value) ? value.toFixed(3) : value.toExponential(2));
 const tick = (value) => (isPlain(value) ? String(Number(value.toPrecision(6))) : Number(value.toPrecision(3)).toExponential());
-const size = (element) => ({ width: element.clientWidth, height: element.clientWidth < 400 ? 220 : 270 });
+// A chart in a hidden tab has no width yet.
+const size = (element) => ({ width: element.clientWidth || 300, height: element.clientWidth < 400 ? 220 : 270 });
 
 function colour(name) {
   // A canvas cannot resolve CSS variables or light-dark().
@@ -148,7 +183,7 @@ function loaded(name, attributes) {
 const resizing = new ResizeObserver((entries) => requestAnimationFrame(() => {
   for (const { target } of entries) {
     const plot = plots.get(target);
-    if (plot && plot.width !== target.clientWidth) plot.setSize(size(target));
+    if (plot && target.clientWidth && plot.width !== target.clientWidth) plot.setSize(size(target));
   }
 }));
 

@@ -47,12 +47,12 @@ def write_rows(member, count):
     (member.folder.root / "rows.csv").write_text("\n".join(lines))
 
 
-async def start(cluster, file, name, orgs, rounds, recipe, **terms):
+async def start(cluster, file, name, orgs, rounds, recipe, minimum=None, **terms):
     """Propose a job and approve it everywhere. Returns its id."""
     job = {"name": name, "purpose": "health research", "rounds": rounds, "recipe": RECIPE | recipe, **terms}
     file.write_text(json.dumps(job))
     async with Member(cluster["m1"].folder.root) as member:
-        proposed = await member.jobs.propose(file, participants=orgs, minimum=len(orgs))
+        proposed = await member.jobs.propose(file, participants=orgs, minimum=minimum or len(orgs))
         if "model" in recipe:
             await member.programs.allow(proposed.id)
     await cluster.until_height(proposed.height)
@@ -136,6 +136,7 @@ async def test_charts_of_every_kind_of_job(open_link, tmp_path):
         await phone.page.goto(f"{phone.address}/jobs/{ids['program']}")
         await legend(phone.page)
         await phone.look("program")
+        await phone.page.get_by_role("link", name="Models", exact=True).click()
         link_box = await phone.page.get_by_role("link", name="Download", exact=True).first.bounding_box()
         assert link_box["x"] + link_box["width"] <= PHONE["viewport"]["width"] - 15
         chinese = await open_link("chinese", link, locale="zh-CN", **PHONE)
@@ -214,6 +215,42 @@ async def test_a_paused_round_and_a_false_sum_are_announced(open_link, tmp_path,
             await visitor.page.get_by_text(paused).wait_for()
             assert false_sum in await visitor.page.locator(".alert.bad").text_content()
             await visitor.look("paused")
+            await visitor.page.close()
+
+
+@pytest.mark.timeout(600)
+async def test_a_missing_member_gets_a_banner_and_breaks_the_line(open_link, tmp_path):
+    async with Cluster(members=4, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
+        orgs = ["m1", "m2", "m3", "m4"]
+        for org in orgs:
+            write_rows(cluster[org], 600)
+        terms = {"aggregation": {"secure": True}, "pooled_metrics": ["auc"], "deadline_ms": 20_000}
+        id_ = await start(cluster, tmp_path / "job.json", "A dropout", orgs, 5_000, {}, minimum=3, **terms)
+
+        def training_round():
+            return m1.up.backend.jobs(None)[0]["training_round"]
+
+        await cluster.until(lambda: training_round() > 8, 300)
+        await cluster.kill("m4")
+        left = training_round()
+        await cluster.until(lambda: training_round() > left + 8, 300)
+        for name, kind, banner, label in (
+            ("english", {}, r"Offline since round \d+: m4\.", "3 of 4"),
+            ("chinese", {"locale": "zh-CN", **PHONE}, "离线.m4", "4 个中的 3 个"),
+        ):
+            visitor = await open_link(name, login.link(), **kind)
+            await visitor.look("running-overview")
+            await visitor.page.goto(f"{visitor.address}/jobs/{id_}")
+            await visitor.page.get_by_role("status").get_by_text(re.compile(banner)).wait_for()
+            await legend(visitor.page)
+            mean = json.loads(await visitor.page.locator(".plot").first.get_attribute("data-chart"))["series"][0]
+            assert [segment["label"] for segment in mean["segments"]] == ["", label]
+            assert await visitor.page.evaluate("[...plots.values()][0].series[1]._paths.gaps.length") == 1
+            await visitor.page.locator("#absences summary").click()
+            await visitor.page.locator("details.danger summary").first.click()
+            await visitor.look("dropout")
+            assert "`" not in await visitor.page.locator("main").text_content()
+            assert visitor.faults == []
             await visitor.page.close()
 
 

@@ -20,10 +20,10 @@ async def test_an_open_page_does_not_grow(visit):
     job = '<article class="job"><h3><a href="/jobs/1">A job</a></h3><progress max="9" value="1"></progress></article>'
 
     async def happen(route):
-        """A stream in which the height changes each time, and a job comes and goes."""
+        """A stream in which the heading changes each time, and a job comes and goes."""
         nonlocal streams
         streams += 1
-        events = (f"data: {main.replace('Block ', f'Block {at} ')}{job * (at % 3)}\n\n" for at in range(UPDATES))
+        events = (f"data: {main.replace('Network ', f'Network {at} ')}{job * (at % 3)}\n\n" for at in range(UPDATES))
         await route.fulfill(content_type="text/event-stream", body="".join(events))
 
     async def until(count):

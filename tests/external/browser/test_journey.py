@@ -106,7 +106,7 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
 
     # A job is proposed, and all take part.
     await page.get_by_role("link", name="Training", exact=True).click()
-    await page.get_by_text("Propose a job").click()
+    await page.get_by_text("Propose a job file").click()
     await page.get_by_label("Job file").set_input_files(file("job.json", json.dumps(JOB).encode()))
     await page.get_by_role("button", name="Propose").click()
     await page.get_by_role("heading", name="Who falls ill").wait_for()

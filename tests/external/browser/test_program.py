@@ -63,12 +63,15 @@ async def test_a_program_is_reviewed_approved_with_a_local_file_and_watched(open
 
         await until_ended(cluster, proposed.id)
         await page.get_by_role("link", name="Download model card").wait_for()
+        await page.get_by_role("link", name="Notes and log").click()
         await page.locator(".log").get_by_text("<b>error</b>").wait_for()
         for width in WIDTHS:
             await page.set_viewport_size({"width": width, "height": 900})
-            await page.reload()
+            await page.goto(f"{owner.address}/jobs/{proposed.id}")
             await page.locator(".plot canvas").first.wait_for()
             await owner.look(f"program-{width}")
+            await page.get_by_role("link", name="Models", exact=True).click()
+            await owner.look(f"program-models-{width}")
             models = page.locator(".scroll:has(.models)")
             assert await models.evaluate("box => box.scrollWidth <= box.clientWidth"), width
         assert owner.faults == []

@@ -1,5 +1,7 @@
 """What the charts plot, and what the page says about missing metrics."""
 
+from dataclasses import replace
+
 import pytest
 
 from node.base.types import ZERO_DIGEST
@@ -7,6 +9,7 @@ from node.engine.training.files import TrainingFiles, read_losses
 from node.web import charts
 from node.web.i18n import Translations
 from node.web.jobs import explanations
+from node.web.outcomes import absences
 from node.web.rounds import PLOTTED_ROUNDS_MAX, Metrics, plotted_rounds
 
 ENGLISH = Translations("en")
@@ -40,6 +43,38 @@ def test_published_and_local_curves_are_labelled_and_aligned_by_round():
     assert charts.local_names(job(DICE), PUBLISHED) == ["loss", "hd95"]
     assert [chart.caption.split()[0] for chart in (selected, loss, other)] == ["Higher", "Lower", "Known"]
     assert [chart.as_json(ENGLISH)["best"] for chart in (selected, loss, other)] == [2, 2, None]
+
+
+def test_the_mean_breaks_where_its_scorers_change():
+    both, north = frozenset(("east", "north")), frozenset(("north",))
+    scorers = {1: both, 2: both, 3: north, 4: frozenset(("east",)), 5: both}
+    metrics = replace(PUBLISHED, mean=dict.fromkeys(scorers, 0.5), scorers=scorers)
+
+    chart = charts.selection_chart(job(DICE), metrics, "north", ENGLISH)
+    compared = charts.comparison_chart([(job(DICE), metrics)], "published:dice", ENGLISH)
+
+    segments = [(one.first, one.last, one.label) for one in chart.series[0].segments]
+    assert segments == [(1, 2, ""), (3, 3, "1 of 2"), (4, 4, "1 of 2"), (5, 5, "")]
+    assert compared.series[0].segments == chart.series[0].segments
+    assert "The line breaks" in chart.caption
+
+
+@pytest.mark.parametrize(
+    ("changes", "offline", "expected"),
+    [
+        ({}, {"east"}, ["Offline since round 3: east."]),
+        ({"absent": ["east"]}, (), ["Missing since round 3: east."]),
+        ({}, (), []),
+        ({"state": "done"}, {"north"}, ["east missed 2 of 4 rounds."]),
+        ({"left_out": {"east": "it left"}}, {"east"}, ["No longer in this job: east."]),
+    ],
+)
+def test_the_banner_names_missing_members(changes, offline, expected):
+    running = job(DICE) | {"state": "training", "boosting": None, "absent": [], "left_out": {}}
+    contributors = [[], ["east", "north"], ["east", "north"], ["north"], ["north"]]
+    versions = [{"training_round": number, "contributors": orgs} for number, orgs in enumerate(contributors)]
+
+    assert absences(running | changes, versions, offline, ENGLISH) == expected
 
 
 def test_a_comparison_starts_with_a_curve_that_all_jobs_have_and_never_mixes_sources():

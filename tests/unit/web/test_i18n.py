@@ -17,7 +17,7 @@ from node.engine.training.activities import ACTIVITIES
 from node.learning.data.persons import unit_warning
 from node.ledger.messages.endings import JOB_ENDINGS
 from node.tables import PersonColumn
-from node.web import charts, connection_failures, remedies, sign_in
+from node.web import charts, connection_failures, outcomes, remedies, sign_in
 from node.web.i18n import LANGUAGES, Translations
 from tests.tools import inbox_items
 from tests.tools.message_templates import fields_in, templates
@@ -59,7 +59,7 @@ def english():
     }
     texts |= {*remedies.LABELS.values(), *summary.LABELS, *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
     texts |= {*study_text.EXACT_RISKS, study_text.WITHOUT_EXACT, study_text.PRIVATE_LIMITS, study_text.WITHOUT_PRIVATE}
-    texts |= {*inbox_items.declared("text"), sign_in.NOT_SIGNED_IN}
+    texts |= {*inbox_items.declared("text"), sign_in.NOT_SIGNED_IN, *outcomes.ABSENCES.values()}
     for path in PLACE.glob("templates/*.html"):
         texts |= {one or other for one, other in re.findall(r"""\b_\(\s*(?:"([^"]+)"|'([^']+)')""", path.read_text())}
     for path in (*PLACE.glob("*.py"), Path(terms.__file__)):
