@@ -15,7 +15,7 @@ from node.analytics.private.support import check_kind
 from node.analytics.reports.build import build_report
 from node.analytics.reports.private.envelope import with_remaining
 from node.analytics.spec.plan import Plan, parse_plan
-from node.analytics.spec.query import Analysis, Query, in_version, version_for
+from node.analytics.spec.query import Analysis, Query, check_protocol, in_version, version_for
 from node.analytics.spec.survival import KaplanMeier
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
@@ -320,7 +320,9 @@ class Stats(Queries):
         return await self._session.client.query(topics.STUDY, study=id_, count=0)
 
     async def _analysis(self, study: Study, plan: Plan, query: Query) -> Analysis:
-        version = version_for(await self._protocol())
+        protocol = await self._protocol()
+        check_protocol(query, protocol)
+        version = version_for(protocol)
         return Analysis(plan, in_version(query, version), tuple(sorted(study["sites"])), version=version)
 
     async def _protocol(self) -> int:

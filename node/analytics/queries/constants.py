@@ -1,9 +1,11 @@
-"""The rounds that compute the pooled constants of expressions: means, SDs, quantiles and orthogonal polynomials."""
+"""The rounds that compute the pooled constants of expressions: means, SDs, quantiles, levels and polynomials."""
 
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
+
+import numpy as np
 
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries import quantiles
@@ -13,14 +15,14 @@ from node.analytics.queries.regression.splines import monic_polynomials
 from node.analytics.queries.summaries import Series, centred_squares, require_summable, search_ranks, summary_sizes
 from node.analytics.spec.bases import POLYNOMIAL_DEGREE_MAX
 from node.analytics.spec.expressions.syntax import Node
-from node.analytics.spec.pooled import Statistic
+from node.analytics.spec.pooled import USED_LEVELS_MAX, Statistic
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Procedure, Size, Steps, Sum, reals
+from node.analytics.sums.procedure import Procedure, Size, Steps, Sum, flags, reals
 
 ARGUMENTS_MAX: Final = 32
 QUANTILES_MAX: Final = 64
 """Of one argument."""
-SUMS_MAX: Final = 3 + quantiles.ROUNDS_MAX + POLYNOMIAL_DEGREE_MAX + 1
+_SUMS_MAX: Final = 3 + quantiles.ROUNDS_MAX + POLYNOMIAL_DEGREE_MAX + 1
 _DEGENERATE: Final = 1e-14
 """Below this ratio of successive squared norms, a polynomial is 0 in every row but for rounding."""
 
@@ -54,7 +56,16 @@ def sizes(statistics: Sequence[Statistic]) -> tuple[Size, ...]:
     count = len({each.argument for each in statistics})
     if count > ARGUMENTS_MAX or any(arguments.count(each) > QUANTILES_MAX for each in set(arguments)):
         raise AnalyticsError(f"A query can summarize {ARGUMENTS_MAX} expressions, with {QUANTILES_MAX} quantiles each.")
-    return (Size(counts=count, reals=count, flags=count), *summary_sizes(count))
+    own = (Size(counts=count, reals=count, flags=count), *summary_sizes(count))
+    if levels := _level_count(statistics):
+        return (*own, Size(counts=levels), Size(flags=levels))
+    return own
+
+
+def sums_max(statistics: Sequence[Statistic]) -> int:
+    """The most sums that `compute` needs."""
+    level_sums = 2 if _level_count(statistics) else 0
+    return _SUMS_MAX + level_sums
 
 
 def compute(
@@ -68,9 +79,31 @@ def compute(
     yield from _moments(arguments, procedure.analysis.k)
     constants = yield from _quantiles([each for each in arguments if each.probabilities])
     yield from _polynomials([each for each in arguments if each.degree])
+    constants |= yield from _used_levels(procedure, [each for each in statistics if each.name == "levels"], values)
     for argument in arguments:
-        constants |= {each: _constant(argument, each) for each in argument.wanted if each.name != "quantile"}
+        constants |= {each: _constant(argument, each) for each in argument.wanted if each not in constants}
     return constants
+
+
+def _level_count(statistics: Sequence[Statistic]) -> int:
+    return USED_LEVELS_MAX * sum(each.name == "levels" for each in statistics)
+
+
+def _used_levels(
+    procedure: Procedure, statistics: Sequence[Statistic], values: Mapping[Node, Callable[[Frame], Array]]
+) -> Steps[dict[Statistic, float]]:
+    """Reveals which levels have rows, as Table 1 does, and under the same egress policies."""
+    if not statistics:
+        return {}
+    positions = np.arange(USED_LEVELS_MAX)
+
+    def occurs(frame: Frame) -> list[bool]:
+        return [bool(flag) for each in statistics for flag in np.isin(positions + 1, values[each.argument](frame))]
+
+    size = _level_count(statistics)
+    yield from procedure.require_sites(size, occurs)
+    is_used = np.reshape((yield from flags(size, occurs)), (len(statistics), USED_LEVELS_MAX))
+    return dict(zip(statistics, (is_used @ 2.0**positions).tolist(), strict=True))
 
 
 def _is_summable(values: Array) -> bool:
@@ -86,7 +119,7 @@ def _moments(arguments: Sequence[_Argument], k: int) -> Steps[None]:
         own = [each.values(frame) for each in arguments]
         return [values.size for values in own], [values.sum() if _is_summable(values) else 0.0 for values in own]
 
-    def flags(frame: Frame) -> list[bool]:
+    def unsummable(frame: Frame) -> list[bool]:
         return [not _is_summable(each.values(frame)) for each in arguments]
 
     def deviations(frame: Frame) -> list[tuple[float, float]]:
@@ -94,7 +127,7 @@ def _moments(arguments: Sequence[_Argument], k: int) -> Steps[None]:
         return [(values.sum(), (values * values).sum()) for values in centred]
 
     size = len(arguments)
-    totals = yield Sum(Size(counts=size, reals=size, flags=size), local, flags)
+    totals = yield Sum(Size(counts=size, reals=size, flags=size), local, unsummable)
     for at, argument in enumerate(arguments):
         argument.rows = int(totals.counts[at])
         if totals.flags[at]:

@@ -59,7 +59,7 @@ class ResolvingProcedure(Procedure):
     @property
     def sums_max(self) -> int:
         # The census and the vetoes.
-        return len(self._stages) * constants.SUMS_MAX + 2 + self._template.sums_max
+        return sum(map(constants.sums_max, self._stages)) + 2 + self._template.sums_max
 
     @property
     def groups_max(self) -> int:

@@ -5,10 +5,19 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.expressions.syntax import Node, parse_expression
-from node.analytics.spec.expressions.values import arguments
+from node.analytics.spec.expressions.syntax import AMONG, Node, parse_expression
+from node.analytics.spec.expressions.values import arguments, split_among
 from node.analytics.spec.plan import NumericColumn, Plan, type_of
-from node.analytics.spec.pooled import Resolver, Statistic, call, constants_evaluator, is_true, literal, operator
+from node.analytics.spec.pooled import (
+    Resolver,
+    Statistic,
+    call,
+    constants_evaluator,
+    is_true,
+    literal,
+    operator,
+    summarized,
+)
 from node.analytics.spec.regression import KNOTS_MAX
 
 BASES: Final = ("ns", "poly")
@@ -49,16 +58,19 @@ class Basis:
 
 def basis_argument(node: Node) -> Node:
     """The expression whose functions a basis has, or the node itself if it is no basis."""
-    return _arguments(node)["x"] if node.is_call(*BASES) else node
+    if not node.is_call(*BASES):
+        return node
+    x, _ = split_among(_arguments(node)["x"])
+    return x
 
 
 def basis_of(plan: Plan, text: str, resolver: Resolver | None = None) -> Basis:
     """The basis of a call to `ns` or `poly`, with placeholders until the plan has its constants."""
     resolver = resolver or Resolver(plan)
     node = parse_expression(text)
-    given = _arguments(node)
-    if type_of(plan.columns, resolver.resolve(given["x"])).kind != "number":
-        raise AnalyticsError(f"{text} needs numbers, but {given['x']} is not numeric.")
+    x = basis_argument(node)
+    if type_of(plan.columns, resolver.resolve(x)).kind != "number":
+        raise AnalyticsError(f"{text} needs numbers, but {x} is not numeric.")
     if node.is_call("poly"):
         return _polynomial(node, resolver)
     return Basis(knots=_knots(plan, node, resolver))
@@ -127,7 +139,7 @@ def _pooled_knots(node: Node, resolver: Resolver) -> tuple[list[float], list[flo
         df = _count(node, "df", KNOTS_MAX + 1)
         inside = x if not outer else _within(x, given["Boundary.knots"], node)
         inner = [resolver.value(Statistic(inside, "quantile", at * (1 / df))) for at in range(1, df)]
-    if not outer and ("df" in given or needed_statistics(given["knots"]) or needed_statistics(x)):
+    if not outer and ("df" in given or x.is_call(AMONG) or needed_statistics(given["knots"]) or needed_statistics(x)):
         outer = [resolver.value(Statistic(x, "quantile", end)) for end in (0.0, 1.0)]
     return inner, outer
 
@@ -139,7 +151,7 @@ def _within(x: Node, boundary: Node, spline: Node) -> Node:
     if needed_statistics(boundary):
         raise AnalyticsError(f"With df, the boundary knots of {spline} must be numbers. Or write its knots too.")
     ends = constants_evaluator().points(boundary)
-    value = call("", x)
+    value = call("", summarized(x))
     is_inside = operator("&", operator(">=", value, literal(ends[0])), operator("<=", value, literal(ends[-1])))
     return call("ifelse", is_inside, value, Node("constant", "NA"))
 

@@ -16,6 +16,8 @@ VERSION_3_SINCE: Final = 5
 """The protocol version from which they can read what query version 3 adds."""
 VERSION_4_SINCE: Final = 6
 """The same for query version 4, and for `!duplicated(id)` in a cohort."""
+AMONG_SINCE: Final = 7
+"""The same for `among()`."""
 
 _REGRESSION: Final = "kind cohort terms references event_level"
 _FIELDS: Final = {

@@ -5,7 +5,7 @@ from node.analytics.spec.base_query import BaseQuery, ColumnQuery
 from node.analytics.spec.bases import BASES, needed_statistics
 from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
-from node.analytics.spec.expressions.syntax import PREDICTIONS, Node, parse_expression
+from node.analytics.spec.expressions.syntax import AMONG, PREDICTIONS, Node, parse_expression
 from node.analytics.spec.formula.levels import declared_levels
 from node.analytics.spec.plan import Plan, type_of
 from node.analytics.spec.regression import Regression
@@ -20,7 +20,7 @@ def exact_feature(query: BaseQuery) -> str | None:
         is_weight = isinstance(query, Regression) and text == query.weights
         if text not in in_formula or text in query.where or is_weight:
             return text
-        if node.calls("poly", *FACTOR_FUNCTIONS, *PREDICTIONS) or needed_statistics(node):
+        if node.calls("poly", AMONG, *FACTOR_FUNCTIONS, *PREDICTIONS) or needed_statistics(node):
             return text
     for name in query.model_dump(include=set(query.exact_fields), exclude_defaults=True):
         return Message.option(f"--{name.replace('_', '-')}")

@@ -9,7 +9,7 @@ from node.analytics.spec.base_query import BaseQuery, ColumnQuery
 from node.analytics.spec.conditions import HOLDS, deduplicating, parse_condition
 from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.expressions.factors import factor_inputs
-from node.analytics.spec.expressions.syntax import PREDICTIONS, Node, Parser, parse_expression
+from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, PREDICTIONS, Node, Parser, parse_expression
 from node.analytics.spec.formula.levels import declared_levels
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.pooled import call
@@ -113,7 +113,7 @@ def _is_comparison(text: str, columns: Collection[str]) -> bool:
     try:
         node = parse_expression(text)
     except AnalyticsError:
-        if _PREDICTION.match(text):
+        if _PREDICTION.match(text) or (text.startswith("I(") and len(text) > CHARACTERS_MAX):
             raise
         parse_condition(text)
         return True

@@ -2,6 +2,9 @@
 
 A `Resolver` replaces each by its constants. Until the first rounds of the query have computed them, placeholders stand
 in, which give an expression its kind and its number of levels. See docs/internals/formulas.md#pooled-constants.
+
+With `among(x, condition)` as its argument, a function takes its constants from the rows that meet the condition, and
+still has a value in every row. The sites summarize `ifelse(condition, x, NA)`, so the same disclosure rules apply.
 """
 
 from collections.abc import Mapping
@@ -10,11 +13,14 @@ from typing import Any, Final, Literal, NamedTuple
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.expressions.evaluation import Evaluator
-from node.analytics.spec.expressions.syntax import Node
-from node.analytics.spec.expressions.values import arguments
+from node.analytics.spec.expressions.syntax import AMONG, Node
+from node.analytics.spec.expressions.values import arguments, split_among
 from node.analytics.spec.plan import Plan, type_of
 
 SUMMARIES: Final = ("mean", "sd", "median", "min", "max", "range", "IQR", "quantile", "scale")
+USED_LEVELS_MAX: Final = 52
+"""A constant has one bit for each level."""
+_FACTORS: Final = ("factor", "as.factor", "addNA", "interaction")
 _PROBABILITIES: Final = {"median": (0.5,), "min": (0.0,), "max": (1.0,), "range": (0.0, 1.0), "IQR": (0.25, 0.75)}
 _QUARTILES: Final = (0.0, 0.25, 0.5, 0.75, 1.0)
 _TRUE: Final = ("TRUE", "T")
@@ -25,14 +31,16 @@ class Statistic(NamedTuple):
     """One number about the pooled values of an expression."""
 
     argument: Node
-    name: Literal["mean", "sd", "quantile", "alpha", "norm2"]
-    """The last two are the coefficients of R's `poly`."""
+    name: Literal["mean", "sd", "quantile", "levels", "alpha", "norm2"]
+    """`levels` has bit i set if the position i + 1 occurs. The last two are the coefficients of R's `poly`."""
     at: float = 0
     """A quantile's probability, or a coefficient's degree."""
 
     @property
     def placeholder(self) -> float:
         """Ordered as real values would be, as long as they are, and unlike any constant that a user writes."""
+        if self.name == "levels":
+            return 2.0**USED_LEVELS_MAX - 1
         if self.name == "quantile":
             return 1000.1234567890123 + 10.987654321098765 * self.at
         return 1005.2468013579246 if self.name == "mean" else 1.3579246801357924
@@ -53,6 +61,7 @@ class Resolver:
     """Replaces summaries by numbers, and records which it needed. Raises `AnalyticsError`."""
 
     def __init__(self, plan: Plan | None = None) -> None:
+        self._plan = plan
         self._constants = plan.constants if isinstance(plan, ResolvedPlan) else {}
         self.needed: list[Statistic] = []
         """Each follows those that its own argument needs."""
@@ -62,6 +71,7 @@ class Resolver:
         return any(statistic not in self._constants for statistic in self.needed)
 
     def value(self, statistic: Statistic) -> float:
+        statistic = statistic._replace(argument=summarized(statistic.argument))
         if not statistic.argument.reads_rows:
             raise AnalyticsError(f"{statistic.argument} uses no column, so it has no summary. Write the number itself.")
         if statistic not in self.needed:
@@ -76,11 +86,36 @@ class Resolver:
         if node.is_call(*SUMMARIES):
             values = self._summary(node)
             return literal(values[0]) if len(values) == 1 else call("c", *map(literal, values))
-        resolved = replace(node, operands=tuple(map(self.resolve, node.operands)))
+        if node.is_call(*_FACTORS) and {*node.keywords} <= {"", "x"}:
+            operands = [self._used_levels(operand, node.name) for operand in node.operands]
+        else:
+            operands = [self.resolve(operand) for operand in node.operands]
+        resolved = replace(node, operands=tuple(operands))
         if node.is_call("factor") and node.keywords == ("",):
             # Unlike `factor` in a derived column, it takes a column with any number of numeric levels.
             return replace(resolved, name="as.factor")
         return resolved
+
+    def _used_levels(self, node: Node, function: str) -> Node:
+        """An argument of a function that makes a factor, without the levels that its `among` leaves unused."""
+        x, condition = split_among(node)
+        resolved = self.resolve(x)
+        if condition is None:
+            return resolved
+        positions = call("as.numeric", call("as.factor", x))
+        bits = int(self.value(Statistic(call(AMONG, positions, condition), "levels")))
+        if self._plan is None:
+            return resolved
+        factor = call("as.factor", resolved)
+        levels = type_of(self._plan.columns, factor).levels
+        if len(levels) > USED_LEVELS_MAX:
+            raise AnalyticsError(f"{x} has over {USED_LEVELS_MAX} levels. Write factor({x}, levels = c(...)).")
+        used = [Node("text", level) for at, level in enumerate(levels) if bits >> at & 1]
+        # As in R, only factor() drops the levels of what is already a factor.
+        keeps_levels = function != "factor" and type_of(self._plan.columns, resolved).is_factor
+        if keeps_levels or len(used) == len(levels):
+            return resolved
+        return Node("call", "factor", (factor, call("c", *used)), ("", "levels"))
 
     def _summary(self, node: Node) -> list[float]:
         name = node.name
@@ -103,7 +138,8 @@ class Resolver:
         spread = given.get("scale", Node("constant", "TRUE"))
         if str(spread) in _TRUE and str(centre) not in _TRUE:
             raise AnalyticsError(f"With its own center, {node} would not divide by the SD. Add scale = sd(x).")
-        scaled = call("", self.resolve(given["x"]))
+        x, _ = split_among(given["x"])
+        scaled = call("", self.resolve(x))
         for sign, option, default in (("-", centre, "mean"), ("/", spread, "sd")):
             if str(option) in _FALSE:
                 continue
@@ -112,6 +148,14 @@ class Resolver:
                 raise AnalyticsError(f"In {node}, center and scale must be TRUE, FALSE or a number.")
             scaled = call("", operator(sign, scaled, call("", constant)))
         return scaled
+
+
+def summarized(argument: Node) -> Node:
+    """The values that a summary of this argument uses. They are missing outside the rows of its `among`."""
+    x, condition = split_among(argument)
+    if condition is None:
+        return argument
+    return call("ifelse", condition, x, Node("constant", "NA"))
 
 
 def constants_evaluator() -> Evaluator:

@@ -9,9 +9,17 @@ from pydantic import Field
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.base_query import BaseQuery, ColumnQuery
-from node.analytics.spec.compatibility import NEWER_SINCE, VERSION_3_SINCE, VERSION_4_SINCE, newer_part, version_3_part
+from node.analytics.spec.compatibility import (
+    AMONG_SINCE,
+    NEWER_SINCE,
+    VERSION_3_SINCE,
+    VERSION_4_SINCE,
+    newer_part,
+    version_3_part,
+)
 from node.analytics.spec.conditions import deduplicating, is_expression, parse_condition
 from node.analytics.spec.exact_features import check_expressions, exact_feature, newer_factor
+from node.analytics.spec.expressions.syntax import AMONG, parse_expression
 from node.analytics.spec.families.overdispersed import QuasiBinomial
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, load
@@ -36,6 +44,15 @@ LATEST_VERSION: Final = max(VERSIONS)
 def version_for(protocol: int) -> int:
     """The version of the queries that are asked under this protocol version."""
     return max((version for version, since in VERSIONS.items() if since <= protocol), default=1)
+
+
+def check_protocol(query: Query, protocol: int) -> None:
+    """Raise `AnalyticsError` if members with this protocol version may lack one of the query's functions."""
+    if protocol < AMONG_SINCE and any(parse_expression(text).calls(AMONG) for text in query.computed_columns):
+        raise AnalyticsError(
+            f"{AMONG}() needs protocol version {AMONG_SINCE}, which the network does not use yet. "
+            "Run `lepton network upgrade`."
+        )
 
 
 def in_version(query: Query, version: int) -> Query:

@@ -15,7 +15,7 @@ from node.analytics.spec.conditions import as_number
 from node.analytics.spec.expressions.arrays import np
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.predictions import Prediction, read_prediction
-from node.analytics.spec.expressions.syntax import PREDICTIONS, Node
+from node.analytics.spec.expressions.syntax import AMONG, PREDICTIONS, Node
 from node.analytics.spec.expressions.values import Array, Value, arguments, date, logical, number
 from node.analytics.spec.level_texts import collation_key
 from node.analytics.spec.names import listed
@@ -45,6 +45,7 @@ REMEDIES: Final = {
     **dict.fromkeys(("c", "seq"), "A list belongs after %in%, or in cut(), factor() or ns()."),
     "duplicated": "For one row per person, write !duplicated(id) as a condition of its own.",
     "qlogis": "Write log(p / (1 - p)). For a logistic fit's log odds, write predict() in place of fitted().",
+    AMONG: "In a query of an exact study, it is the first argument of a summary, as in median(among(age, arm == 1)).",
     "ln": "Write log(x), the natural logarithm.",
     "scale": "Write I((x - MEAN) / SD). " + _SUMMARY,
     **dict.fromkeys(("ns", "poly"), "It must be a term of a formula, or part of an interaction."),

@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.expressions.arrays import np
 from node.analytics.spec.expressions.syntax import Node
-from node.analytics.spec.expressions.values import Value, arguments, number
+from node.analytics.spec.expressions.values import Value, arguments, number, split_among
 from node.analytics.spec.level_texts import level_labels
 from node.analytics.spec.names import listed
 
@@ -38,7 +38,8 @@ def factor_inputs(node: Node) -> list[str]:
     names = [name for operand in node.operands for name in factor_inputs(operand)]
     is_plain_factor = node.is_call("factor") and len(node.operands) == 1
     if is_plain_factor or node.is_call("as.factor", "relevel", "addNA", "strata", "interaction"):
-        names += [operand.name for operand in node.operands if operand.kind == "column"]
+        operands = [split_among(operand)[0] for operand in node.operands]
+        names += [operand.name for operand in operands if operand.kind == "column"]
     return names
 
 

@@ -14,6 +14,7 @@ DEPTH_MAX: Final = 50
 CONSTANTS: Final = ("TRUE", "FALSE", "NA", "Inf")
 COMPARISONS: Final = ("<", "<=", ">", ">=", "==", "!=")
 PREDICTIONS: Final = ("fitted", "predict")
+AMONG: Final = "among"
 
 _TOKEN: Final = re.compile(
     r"""\s*(?:(?P<number>(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?L?(?![\w.]))"""

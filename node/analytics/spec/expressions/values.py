@@ -9,7 +9,7 @@ from typing import Final, Literal, TypeAlias
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.expressions.arrays import Array as Array
 from node.analytics.spec.expressions.arrays import ArrayLike, np
-from node.analytics.spec.expressions.syntax import Node
+from node.analytics.spec.expressions.syntax import AMONG, Node
 
 CODES_MAX: Final = 6
 """A number with more possible values is a measurement."""
@@ -91,3 +91,11 @@ def arguments(call: Node, usage: str, required: int, *names: str) -> dict[str, N
     if len(matched) < len(pairs) or not matched.keys() >= set(names[:required]):
         raise AnalyticsError(f"{call} has the wrong arguments. Write {usage}.")
     return matched
+
+
+def split_among(node: Node) -> tuple[Node, Node | None]:
+    """The arguments of `among(x, condition)`. Any other expression has no condition."""
+    if not node.is_call(AMONG):
+        return node, None
+    given = arguments(node, "among(x, condition)", 2, "x", "condition")
+    return given["x"], given["condition"]

@@ -1,7 +1,7 @@
 """What a member checks before it approves a query. It relies on neither the analyst's client nor other members."""
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.query import version_for
+from node.analytics.spec.query import check_protocol, version_for
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate
 from node.app.consent.exits.query_terms import why_outside_study
@@ -19,7 +19,9 @@ def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: in
     """Why nobody may approve the query; None if it is valid. The reason follows from the ledger alone."""
     try:
         require_bounded(computation_of(study, query), query.terms.recipe)
-        if isinstance(asked := decode_recipe(query.terms.recipe), Validate):
+        asked = decode_recipe(query.terms.recipe)
+        check_protocol(asked, query.protocol)
+        if isinstance(asked, Validate):
             validated_job(state, asked, study.terms.owners)
     except (AnalyticsError, LearnerError) as error:
         return str(error)

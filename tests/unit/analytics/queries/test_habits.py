@@ -155,6 +155,7 @@ async def test_a_condition_is_a_comparison_or_an_expression(where, rows):
         ("days ~ cbind(hits, misses)", (), "outcome of a binomial"),
         ("cbind(hits, misses) ~ age", (), "--family binomial"),
         ("days ~ age", "age + 1", "not a condition"),
+        pytest.param("days ~ age", f"I(age %in% c({'1, ' * 200}1))", "over 500 characters", id="long-condition"),
         ("days ~ age", "agee > 60 | age < 50", "Did you mean age"),
         ("days ~ age", "age >= max(age)", "fewer than 5 rows"),
         ("days ~ I(age - mean(ifelse(age > 80.7, age, NA)))", (), "Fewer than 5 rows"),
