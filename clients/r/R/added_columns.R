@@ -4,7 +4,6 @@
 
 connection_fields <- c("login", "study", "user", "org")
 column_fields <- c("variables", "by", "row", "column", "weights", "time", "entry", "event", "strata", "auxiliary", "risks")
-pooled_summaries <- c("mean", "sd", "median", "min", "max", "range", "IQR", "quantile")
 
 column_names <- function(study, id = study_id(study)) {
   structure(c(names(plan_columns(study, id)), "site", added_names(study)), study = study)
@@ -18,19 +17,24 @@ length.lepton_study <- function(x) length(names(x))
 
 dimnames.lepton_study <- function(x) list(NULL, names(x))
 
-`$.lepton_study` <- function(x, name) if (name %in% connection_fields) .subset2(x, name) else x[[name]]
+`$.lepton_study` <- function(x, name) x[[name]]
+
+# A column comes before the connection's field of the same name. A connection that has no study has no columns.
+is_connection_field <- function(study, name) {
+  name %in% connection_fields && !name %in% tryCatch(column_names(study), lepton_no_study = function(error) NULL)
+}
 
 `[[.lepton_study` <- function(x, i, ...) {
   if (!is_string(i)) fail('Choose a column by its name, as in study[["age"]].')
-  if (i %in% connection_fields) return(NextMethod())
+  if (is_connection_field(x, i)) return(.subset2(x, i))
   if (!i %in% column_names(x)) fail("The study has no column ", i, ". columns(study) lists them.")
   new_variable(x, with_added(as.name(i), x))
 }
 
 add_column <- function(x, name, value) {
   if (!is_string(name) || !nzchar(name)) fail("Name the new column, as in transform(study, old = age > 65).")
-  if (name %in% connection_fields && !is_variable(value)) return(`class<-`(`[[<-`(unclass(x), name, value), class(x)))
-  if (name %in% c(connection_fields, setdiff(column_names(x), added_names(x)))) {
+  if (!is_variable(value) && is_connection_field(x, name)) return(`class<-`(`[[<-`(unclass(x), name, value), class(x)))
+  if (name %in% setdiff(column_names(x), added_names(x))) {
     fail("You cannot change the study's own ", name, ". Give the new column another name, or use fed_risks() for the risks ",
          "under each treatment.")
   }
@@ -78,7 +82,9 @@ subset.lepton_study <- function(x, subset, ...) {
 }
 
 `[.lepton_study` <- function(x, i, j) {
-  if (nargs() == 2 && !missing(i) && is.character(i) && all(i %in% connection_fields)) return(unclass(x)[i])
+  if (nargs() == 2 && !missing(i) && is.character(i) && all(vapply(i, is_connection_field, NA, study = x))) {
+    return(unclass(x)[i])
+  }
   if (!missing(j) || (nargs() == 2 && !missing(i) && !is_variable(i))) {
     fail("A study keeps all its columns, and a query reads only those that it names. For one column, write study$age.")
   }
@@ -99,71 +105,70 @@ unknown_dim <- function(x) {
   c(NA_integer_, if (is_called_by(ncol, NCOL)) length(x) else NA_integer_)
 }
 
-# The expression in the plan's columns. `mark` is applied to each added column's expression.
+# The expression in the plan's columns, bound to the study's rows. `mark` is applied to each added column's expression.
 with_added <- function(expression, study, mark = identity) {
   if (is.name(expression) && as.character(expression) %in% added_names(study)) {
     return(mark(attr(study, "added")[[as.character(expression)]]))
   }
   if (!is.call(expression)) return(expression)
-  expression <- map_operands(expression, with_added, study, mark)
-  kept <- attr(study, "kept")
-  if (is.null(kept)) return(expression)
-  if (is_call(expression, "duplicated")) needs_whole_study()
-  # The sites summarize all rows, but R would see only those of the subset. `without_masks` recognizes the (NA).
-  has_knots <- all(c("knots", "Boundary.knots") %in% names(expression))
-  if (is_call(expression, c(pooled_summaries, "scale", "poly", "ns")) && !has_knots) {
-    expression[[2]] <- call("ifelse", kept, expression[[2]], quote((NA)))
-  }
-  expression
+  if (is_call(expression, "duplicated") && !is.null(attr(study, "kept"))) needs_whole_study()
+  bind_call(map_operands(expression, with_added, study, mark), study)
 }
 
-# A query's arguments as the sites need them, and the `labels` that its added columns will have in the result.
-site_arguments <- function(study, arguments) {
-  kept <- attr(study, "kept")
-  if (is.null(kept) && !length(added_names(study))) return(list(arguments = arguments))
-  used <- character()
-  marked <- function(expression) call("I", expression)
+# A query's arguments as the sites need them, and the `labels` that its expressions will have in the result.
+site_arguments <- function(study, arguments, translate = for_sites) {
+  written <- list()
+  sent <- function(expression) translate(with_added(expression, study, function(added) call("I", added)))
   expand <- function(text) {
     # A column's name or a plain condition need not be valid R.
     expression <- if (text %in% added_names(study)) as.name(text) else tryCatch(str2lang(text), error = function(error) NULL)
     if ("." %in% all.vars(expression) && length(added_names(study))) fail("A dot would omit the columns that you added. List the terms.")
-    used <<- union(used, intersect(all.vars(expression), added_names(study)))
-    expanded <- with_added(expression, study, marked)
+    written <<- c(written, lapply(intersect(all.vars(expression), added_names(study)), as.name), binding_calls(expression))
+    expanded <- sent(expression)
     if (identical(expanded, expression)) text else as_text(expanded)
   }
   for (key in intersect(names(Filter(length, arguments)), c(column_fields, "formula", "ipw", "where"))) {
     arguments[key] <- rapply(arguments[key], expand, how = "replace")
   }
   if (length(arguments[["ref"]])) names(arguments$ref) <- vapply(names(arguments$ref), expand, "")
-  arguments$where <- as_array(c(conditions(kept, all.vars(kept), baseenv()), unlist(arguments[["where"]])))
-  list(arguments = arguments, labels = vapply(attr(study, "added")[used], function(each) with_12_digits(as_text(marked(each))), ""))
+  kept <- translate(attr(study, "kept"))
+  if (!is.null(kept)) arguments$where <- as_array(c(conditions(kept, all.vars(kept), baseenv()), unlist(arguments[["where"]])))
+  list(arguments = arguments, labels = label_table(written, sent))
 }
 
-# A result with the added columns' names in place of their expressions. The design keeps the sites' own.
+# For each expression, the text that is `sent`, the `text` that the user wrote, and that text as a `name` without backticks.
+label_table <- function(written, sent) {
+  labels <- unique(data.frame(
+    sent = vapply(written, function(each) with_12_digits(as_text(sent(each))), ""),
+    text = vapply(written, function(each) as_text(without_bindings(each)), ""),
+    name = vapply(written, function(each) if (is.name(each)) as.character(each) else as_text(without_bindings(each)), "")
+  ))
+  # The same summary of different rows must not get the same name.
+  is_ambiguous <- labels$text %in% labels$text[duplicated(labels$text)]
+  labels <- labels[!is_ambiguous & labels$sent != labels$text, ]
+  labels[order(-nchar(labels$sent)), ]
+}
+
+# A result with what the user wrote in place of what was sent. The design keeps the sites' own expressions.
 with_names <- function(value, labels) {
-  if (!length(labels)) return(value)
+  if (!nrow(labels)) return(value)
   if (is.list(value)) {
     is_shown <- rlang::names2(value) != "expression"
     value[is_shown] <- lapply(value[is_shown], with_names, labels)
-  } else if (is_string(value) && grepl("I(", value, fixed = TRUE)) {
-    for (name in names(sort(-nchar(labels)))) {
-      rounded <- with_12_digits(value)
-      written <- if (rounded == labels[[name]]) name else deparse(as.name(name), backtick = TRUE)
-      if (grepl(labels[[name]], rounded, fixed = TRUE)) value <- gsub(labels[[name]], written, rounded, fixed = TRUE)
-    }
+  } else if (is_string(value) && grepl("(", value, fixed = TRUE)) {
+    rounded <- with_12_digits(value)
+    if (rounded %in% labels$sent) return(labels$name[match(rounded, labels$sent)])
+    renamed <- with_texts(rounded, labels)
+    if (renamed != rounded) value <- renamed
   }
   value
 }
 
-# A result without the masks that `with_added` put on a subset's summaries and knots. New rows may lie outside the subset.
-without_masks <- function(result) {
-  argument <- r"--((?:"[^"]*"|'[^']*'|`[^`]*`|[^(),"'`]|\((?:(?1)|,)*+\))++)--"
-  mask <- sprintf("ifelse\\((%s), ((?1)), \\(NA\\)\\)", argument)
-  unmasked <- function(text) {
-    shorter <- gsub(mask, "\\2", text, perl = TRUE)
-    if (identical(shorter, text)) text else unmasked(shorter)
-  }
-  rapply(result, unmasked, "character", how = "replace")
+# What has been replaced is not searched again, since one expression may be written as another is sent.
+with_texts <- function(text, labels) {
+  if (!nrow(labels)) return(text)
+  between <- regmatches(text, gregexpr(labels$sent[1], text, fixed = TRUE), invert = TRUE)[[1]]
+  paste(vapply(between, with_texts, "", labels[-1, ]), collapse = labels$text[1])
 }
 
 # R and the server write the last digits of a number differently.

@@ -16,13 +16,19 @@ spending <- function(spend, dry_run, again) {
 }
 
 send <- function(study, kind, arguments) {
-  sent <- site_arguments(study, arguments)
-  # With no wait, the query's id arrives at once, and an interruption can name it.
-  reply <- call_api(login_of(study), paste0("stats.", kind), c(sent$arguments, wait_s = 0))
-  reply <- with_names(reply, sent$labels)
-  if (!is.null(attr(study, "kept"))) reply <- without_masks(reply)
-  new_result(study, reply, list(kind = kind, arguments = arguments))
+  reply_to <- function(translate) {
+    sent <- site_arguments(study, arguments, translate)
+    # With no wait, the query's id arrives at once, and an interruption can name it.
+    with_names(call_api(login_of(study), paste0("stats.", kind), c(sent$arguments, wait_s = 0)), sent$labels)
+  }
+  reply <- tryCatch(reply_to(for_sites), lepton_error = function(error) if (!lacks_among(error)) stop(error))
+  has_masks <- is.null(reply)
+  if (has_masks) reply <- reply_to(for_earlier_sites)
+  new_result(study, reply, list(kind = kind, arguments = arguments, has_masks = has_masks))
 }
+
+# The member refuses before it asks the query, so that uses no quota. Up to release 0.7.0, only the message tells.
+lacks_among <- function(error) is.null(error[["query"]]) && grepl("among() ", conditionMessage(error), fixed = TRUE)
 
 # The same query with further options, unless the result already has them.
 ask_again <- function(x, ...) {

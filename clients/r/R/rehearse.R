@@ -23,7 +23,7 @@ rehearse <- function(sites, study = NULL, derive = NULL, missing = NULL, real = 
 }
 
 print.lepton_rehearsal <- function(x, ...) {
-  described <- x$login$described
+  described <- login_of(x)$described
   say("Rehearsal of a study (", described$plan$disclosure, ") at ", paste(described$sites, collapse = ", "))
   print_changes(x)
 }

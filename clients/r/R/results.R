@@ -62,8 +62,8 @@ save_result <- function(x, file) {
   format <- tolower(tools::file_ext(file))
   if (!format %in% formats) fail("The file's name must end in .", paste(formats, collapse = ", ."), ".")
   if (!dir.exists(dirname(file))) fail("There is no folder ", dirname(file), ".")
-  content <- call_api(x$study$login, "stats.download", list(query = x$id, format = format))
-  if (!is.raw(content)) not_lepton(x$study$login, 200)
+  content <- call_api(login_of(x$study), "stats.download", list(query = x$id, format = format))
+  if (!is.raw(content)) not_lepton(login_of(x$study), 200)
   writeBin(content, file)
   invisible(file)
 }

@@ -10,8 +10,9 @@ connect <- function(url = Sys.getenv("LEPTON_REMOTE"), study = NULL, token = NUL
 }
 
 print.lepton_study <- function(x, ...) {
-  say("Lepton member ", x$org, " at ", x$login$url, ", as ", x$user)
-  if (!is.null(x$study)) say("Study: ", x$study)
+  connection <- unclass(x)
+  say("Lepton member ", connection$org, " at ", connection$login$url, ", as ", connection$user)
+  if (!is.null(connection$study)) say("Study: ", connection$study)
   print_changes(x)
 }
 
@@ -19,7 +20,7 @@ str.lepton_study <- function(object, ...) print(object)
 
 print_changes <- function(study) {
   if (length(added_names(study))) say("Added columns: ", paste(added_names(study), collapse = ", "))
-  if (!is.null(attr(study, "kept"))) say("Rows: ", as_text(attr(study, "kept")))
+  if (!is.null(attr(study, "kept"))) say("Rows: ", as_text(for_sites(attr(study, "kept"))))
   invisible(study)
 }
 
@@ -48,7 +49,7 @@ queries <- function(study) {
 
 login_of <- function(study) {
   if (!inherits(study, "lepton_study")) fail("The first argument must be the result of lepton::connect() or lepton::rehearse().")
-  study$login
+  .subset2(study, "login")
 }
 
 plan_columns <- function(study, id) call_api(login_of(study), "studies.get", list(study = id))$plan$columns
@@ -56,19 +57,19 @@ plan_columns <- function(study, id) call_api(login_of(study), "studies.get", lis
 # Looked up for each query, so that a name follows the study's amendments.
 study_id <- function(study) {
   known <- studies(study)
-  wanted <- study$study
+  wanted <- .subset2(study, "study")
   if (!is.null(wanted)) known <- known[known$name == wanted | startsWith(as.character(known$id), tolower(wanted)), ]
   if (!nrow(known)) {
     fail("There is no study", if (!is.null(wanted)) paste(" with the name or id", wanted),
-         ". studies(connect(url)) lists them.")
+         ". studies(connect(url)) lists them.", type = "NoStudy")
   }
   active <- known[known$state == "active", ]
   if (nrow(active) > 1) {
     # For an analyst, the server's default is the only study that it is assigned to.
-    own <- tryCatch(call_api(study$login, "studies.get")$id, lepton_invalid_argument = function(error) NULL)
+    own <- tryCatch(call_api(login_of(study), "studies.get")$id, lepton_invalid_argument = function(error) NULL)
     if (isTRUE(own %in% active$id)) return(own)
     fail("There are several studies. Pass one to connect(), as study: ",
-         paste0(substr(active$id, 1, 8), " (", active$name, ")", collapse = ", "))
+         paste0(substr(active$id, 1, 8), " (", active$name, ")", collapse = ", "), type = "NoStudy")
   }
   # The server explains why the newest one cannot be queried.
   c(active$id, known$id)[1]

@@ -2,12 +2,8 @@
 
 # One entry for each variable, with Table 1's keys. Only an exact study has ranges, so no privacy budget is ever spent.
 summaries_of <- function(...) {
-  study <- ..1$study
   texts <- vapply(list(...), function(x) as_text(call("I", x$expression)), "")
-  # The expressions already account for the subset.
-  kept <- attr(study, "kept")
-  whole <- structure(study, kept = NULL)
-  table <- do.call(fed_table1, list(whole, unique(texts), subset = kept, ranges = TRUE), envir = baseenv())
+  table <- fed_table1(..1$study, unique(texts), ranges = TRUE)
   lapply(table$json$variables[match(texts, unique(texts))], numeric_summary)
 }
 
@@ -67,9 +63,7 @@ summary.lepton_variable <- function(object, ...) {
 quantile.lepton_variable <- function(x, probs = seq(0, 1, 0.25), na.rm = FALSE, names = TRUE, type = 7, ...) {
   if (...length() || type != 7) fail("quantile() of a study's variable takes only probs, na.rm and names.")
   labels <- names(stats::quantile(0, probs, names = names))
-  kept <- attr(x$study, "kept")
-  values <- if (is.null(kept)) x else ifelse(new_variable(x$study, kept), x, NA)
-  entries <- do.call(summaries_of, lapply(probs, function(p) pmin(x, variable_call("quantile", values, p))))
+  entries <- do.call(summaries_of, lapply(probs, function(p) pmin(x, variable_call("quantile", x, p))))
   if (!na.rm && entries[[1]]$missing > 0) fail("This variable has missing values. Pass na.rm = TRUE.")
   stats::setNames(field(entries, "max"), labels)
 }

@@ -91,7 +91,7 @@ summary.lepton_km <- function(object, times = NULL, rmean = NULL, ...) {
   json <- if (is.null(at)) {
     object$json
   } else if (is_private(object)) {
-    call_api(object$study$login, "stats.result", list(query = object$id, at = at))$report$json
+    call_api(login_of(object$study), "stats.result", list(query = object$id, at = at))$report$json
   } else {
     ask_again(object, at = at)$json
   }

@@ -23,7 +23,7 @@ operand <- function(x, study) {
   x$expression
 }
 
-origin_of <- function(study) list(study$login$url, study$login$rehearsal, study$study)
+origin_of <- function(study) list(login_of(study)$url, login_of(study)$rehearsal, .subset2(study, "study"))
 
 variable_call <- function(name, ...) {
   study <- Find(is_variable, list(...))$study
@@ -54,7 +54,7 @@ cut.lepton_variable <- function(x, ...) {
 `[.lepton_variable` <- function(x, i) new_variable(x$study[i, ], x$expression)
 
 print.lepton_variable <- function(x, ...) {
-  say("Computed at the sites: ", as_text(x$expression))
+  say("Computed at the sites: ", as_text(for_sites(x$expression)))
   invisible(x)
 }
 

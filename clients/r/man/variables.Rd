@@ -40,9 +40,10 @@ complete.cases(\dots)
   \code{class}, \code{is.factor}, \code{is.character} and \code{is.logical} describe the object in your session, and not the
   sites' values. \code{\link{columns}} lists the types.
 
-  Like \code{subset}, \code{[} drops the rows whose condition is \code{NA}.
+  Like \code{subset}, \code{[} drops the rows whose condition is \code{NA}. A summary such as \code{median(age)}, and
+  the levels of \code{factor(stage)}, come from the rows of the study for which you write them. A later subset doesn't change them.
 
-  \code{study$login}, \code{study$study}, \code{study$user} and \code{study$org} describe the connection. For a column
-  with one of these names, use \code{with}.
+  \code{study$login}, \code{study$study}, \code{study$user} and \code{study$org} describe the connection, unless the
+  study has a column of that name.
 }
 \value{A variable, a number, or the result of R's own function.}

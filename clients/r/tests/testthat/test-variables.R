@@ -16,13 +16,54 @@ test_that("a variable's text computes what R does", {
 test_that("a query gets the added columns and the subset", {
   study$centred <- with(study, age - mean(age))
   sent <- site_arguments(subset(study, arm == 1), list(formula = "centred ~ scale(age)", where = list("age is missing")))
-  expect_equal(sent$arguments$formula, "I(age - mean(age)) ~ scale(ifelse(arm == 1, age, (NA)))")
+  expect_equal(sent$arguments$formula, "I(age - mean(age)) ~ scale(among(age, arm == 1))")
   expect_equal(sent$arguments$where, list("arm == 1", "age is missing"))
 })
 
-test_that("a result loses the masks of a subset, but not the user's own ifelse", {
-  masked <- 'ns(ifelse(band == "[0,50)" & x > min(ifelse(a, x, (NA))), ifelse(a, pmin(x, 2), NA), (NA)), df = 2)1'
-  expect_identical(without_masks(list(list(masked, NULL, 1))), list(list("ns(ifelse(a, pmin(x, 2), NA), df = 2)1", NULL, 1)))
+sent_text <- function(study, formula, ...) {
+  site_arguments(study, list(formula = formula_text(formula, column_names(study))), ...)$arguments$formula
+}
+treated <- subset(transform(study, old = age > median(age)), arm == 1)
+
+test_that("a summary keeps the rows for which it was written, however it is named", {
+  old <- treated$old
+  for (formula in c(age ~ treated$old, age ~ old, age ~ treated[["old"]])) {
+    expect_equal(sent_text(treated, formula), "age ~ I(age > median(age))")
+  }
+  older <- subset(transform(treated, z = age - mean(age)), age > 50)
+  expect_equal(sent_text(older, older$z ~ quantile(probs = 0.1, x = age)),
+               "I(age - mean(among(age, arm == 1))) ~ quantile(probs = 0.1, x = among(age, arm == 1 & age > 50))")
+})
+
+test_that("a factor is bound only where the positions of its levels are read", {
+  expect_equal(sent_text(treated, age ~ factor(age) + relevel(factor(age), "45")), 'age ~ factor(age) + relevel(factor(age), "45")')
+  expect_equal(sent_text(treated, as.numeric(factor(age)) ~ relevel(factor(age), 2)),
+               "as.numeric(factor(among(age, arm == 1))) ~ relevel(factor(among(age, arm == 1)), 2)")
+  expect_error(sent_text(treated, arm ~ as.numeric(factor(age)), for_earlier_sites), "protocol version 7")
+})
+
+test_that("a result has the user's own expressions", {
+  for (translate in c(for_sites, for_earlier_sites)) {
+    formula <- "old ~ I(age > median(age)) + scale(old) + ns(ifelse(arm == 1, age, (NA)), df = 2)"
+    sent <- site_arguments(treated, list(formula = formula), translate)
+    expect_identical(with_names(list(sent$arguments$formula, NULL, 1), sent$labels), list(formula, NULL, 1))
+  }
+})
+
+test_that("summaries of different rows keep different names", {
+  sent <- site_arguments(treated, list(formula = formula_text(treated$old ~ I(age > median(age)), column_names(treated))))
+  expect_equal(with_names(sent$arguments$formula, sent$labels), "I(age > median(age)) ~ I(age > median(among(age, arm == 1)))")
+})
+
+test_that("a column comes before the connection's field", {
+  login <- list(rehearsal = "none", described = list(plan = list(columns = list(study = list(), login = list()))))
+  named <- structure(list(login = login, user = "ana", org = "north"), class = "lepton_study")
+  named$user <- named$study + named[["login"]]
+  expect_output(print(named$user), "sites: study + login", fixed = TRUE)
+  expect_error(named$study <- "another", "another name")
+  expect_identical(named$org, "north")
+  named$user <- NULL
+  expect_identical(named$user, "ana")
 })
 
 test_that("quoted expressions nest, and stay one term", {
