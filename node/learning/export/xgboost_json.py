@@ -201,7 +201,7 @@ def _description(recipe: Recipe, features: Sequence[ExportedFeature]) -> dict[st
     classes = recipe.classes or (("0", "1") if recipe.is_classification else ())
     description = {"label": recipe.label_name, "classes": classes, "features": described}
     if recipe.naive is not None:
-        description["forecast"] = f"{FORECAST_START} + {FORECAST_SCALE} * the prediction; see `lepton model features`"
+        description["forecast"] = f"{FORECAST_START} + {FORECAST_SCALE} * the prediction"
     elif recipe.anchor is not None:
         description[BASE_MARGIN] = f"{recipe.anchor.name}, or base_score if that is missing"
     return description
