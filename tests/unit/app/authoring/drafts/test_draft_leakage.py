@@ -40,8 +40,8 @@ def warned(draft):
     ("label", "event", "expected"),
     [
         ("months", "died", {"status", "death_date", "follow_up_days"}),
-        ("died", None, {"status", "death_date"}),
-        ("status", None, {"died", "death_date"}),
+        ("died", None, {"status", "death_date", "months", "follow_up_days"}),
+        ("status", None, {"died", "death_date", "months", "follow_up_days"}),
         ("months", None, {"follow_up_days"}),
         ("stage", None, set()),
     ],
@@ -61,3 +61,35 @@ def test_a_rare_label_does_not_make_every_column_suspect(tmp_path):
     csv.write_csv(table, tmp_path / "rows.csv")
 
     assert not warned(draft_from_rows(tmp_path / "rows.csv", "rare"))
+
+
+def trial_of_six_months():
+    """Like a stroke trial. `td` is the day of death or of the last contact, and the other inputs are honest."""
+    generator = np.random.default_rng(0)
+    died = generator.random(1_000) < 0.22
+    last_contact = np.where(generator.random(1_000) < 0.01, 14, generator.normal(190, 15, 1_000))
+    return pa.table(
+        {
+            "td": np.where(died, generator.exponential(40, 1_000), last_contact).round(),
+            "troponin": generator.lognormal(np.where(died, 3, 0), 1).round(2),
+            "age_days": generator.normal(np.where(died, 80, 65), 8).round() * 365,
+            "days_since_onset": generator.exponential(np.where(died, 10, 60)).round(),
+            "waiting_time": generator.exponential(30, 1_000).round(),
+            "died": died.astype(int),
+            "alive": np.where(died, "no", "yes"),
+        }
+    )
+
+
+@pytest.mark.parametrize(("label", "copy"), [("died", "alive"), ("alive", "died")])
+def test_a_follow_up_time_is_flagged_whatever_its_name_but_a_strong_marker_is_not(tmp_path, label, copy):
+    table = trial_of_six_months().drop_columns(copy)
+    csv.write_csv(table, tmp_path / "rows.csv")
+
+    draft = draft_from_rows(tmp_path / "rows.csv", label)
+
+    days, died = (trial_of_six_months()[name].to_numpy() for name in ("td", "died"))
+    differences = days[died == 0][:, None] - days[died == 1]
+    auc = (np.sign(differences).mean() + 1) / 2
+    assert warned(draft) == {"td"}
+    assert any(f"follow-up time, and alone predicts {label} with AUC {auc:.2f}" in note for note in draft.notes)
