@@ -175,9 +175,10 @@ class Backend:
             # Only a forged list has a query or a malformed id, whose prefix could move to another job.
             return [self._job_json(job, queue) for job in jobs if job.study is None and len(job.id) == 32]
         job = self._require_job(training, job_id)
+        absences = missed_round_notes(training, job, self._status.unreachable())
         details: shapes.Job = {
             **self._job_json(job, queue),
-            "notes": [*self._approvals.notes(job), *missed_round_notes(training, job), *self._purger.notes(job.id)],
+            "notes": [*self._approvals.notes(job), *absences, *self._purger.notes(job.id)],
             "figures": read_figures(training, job, self._training.results),
             "stopped_because": "",
             "unused_rounds": read_unused_rounds(training, job, self._org),

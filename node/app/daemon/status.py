@@ -97,6 +97,10 @@ class StatusReader:
             "version": node.__version__,
         }
 
+    def unreachable(self) -> set[str]:
+        """The other members to which this one has no connection."""
+        return {peer["org"] for peer in self._peers(self._transport.health()) if not peer["connected"]}
+
     def _capability_status(self) -> shapes.CapabilityStatus:
         # Any capability may add fields, so these cannot be checked statically.
         fields = {name: value for capability in self._capabilities for name, value in capability.status().items()}

@@ -1,7 +1,7 @@
 """Explains why training rounds closed without a participant's update."""
 
-from collections.abc import Callable, Iterable, Mapping
-from itertools import groupby
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from itertools import groupby, takewhile
 from typing import Final
 
 from node.base.messages import Message
@@ -11,8 +11,10 @@ from node.ledger.contracts.training import JobView, TrainingRound, training_roun
 
 ROUNDS_READ_MAX: Final = 200
 NOTES_MAX: Final = 10
+MISSED_CODE: Final = "rounds-missed"
 
-_ABSENT: Final = "it was offline, loading its data, or had not yet rejoined after missing a round"
+_ABSENT: Final = "it had not joined or rejoined the training"
+"""The ledger doesn't say why."""
 
 
 def why_missed(job: JobView, record: TrainingRound, org: OrgId, error: str | None = None) -> str | None:
@@ -37,25 +39,36 @@ def why_missed(job: JobView, record: TrainingRound, org: OrgId, error: str | Non
     )
 
 
-def missed_round_notes(training: View, job: JobView) -> tuple[str, ...]:
-    """A note for each of the latest runs of rounds that a participant missed for one cause."""
+def missed_round_notes(training: View, job: JobView, offline: Container[str]) -> tuple[str, ...]:
+    """A note for each of the latest runs of rounds that a participant missed for one cause.
+
+    `offline` has the members that this one cannot reach now. That explains only an absence that still lasts.
+    """
     records = _closed(training, job, range(max(1, job.training_round - ROUNDS_READ_MAX), job.training_round + 1))
-    notes = []
+    notes: list[tuple[int, str]] = []
     for org in job.terms.participants:
         causes = [(why_missed(job, record, org), record.training_round) for record in records]
+        absence = list(takewhile(lambda entry: entry[0] is not None, reversed(causes)))
+        if job.active and absence and org in offline:
+            _, first = absence[-1]
+            note = Message.note(MISSED_CODE, "{org} is offline since round {round}.", org=org, round=first)
+            notes.append((first, note))
+            del causes[-len(absence) :]
         for cause, run in groupby(causes, lambda entry: entry[0]):
-            first, *rest = (number for _, number in run)
-            last = rest[-1] if rest else first
-            rounds = f"rounds {first} to {last}" if rest else f"round {first}"
-            if job.active and cause == _ABSENT and last == records[-1].training_round:
-                # The note stays the same however long the absence gets, so that `job watch` doesn't repeat it.
-                rounds = f"the rounds since {first}"
+            numbers = [number for _, number in run]
             if cause is not None:
-                note = Message.note(
-                    "rounds-missed", "{org} missed {rounds}, because {cause}.", org=org, rounds=rounds, cause=cause
-                )
-                notes.append((first, note))
+                is_ongoing = job.active and numbers[-1] == records[-1].training_round
+                notes.append((numbers[0], _run_note(org, numbers, cause, is_ongoing=is_ongoing)))
     return tuple(note for _, note in sorted(notes)[-NOTES_MAX:])
+
+
+def _run_note(org: OrgId, numbers: Sequence[int], cause: str, *, is_ongoing: bool) -> str:
+    if is_ongoing and cause == _ABSENT:
+        # The note stays the same however long the absence gets, so that `job watch` doesn't repeat it.
+        template = "{org} is online, but has not been ready to train since round {round}. It may be loading its data."
+        return Message.note(MISSED_CODE, template, org=org, round=numbers[0])
+    rounds = f"rounds {numbers[0]} to {numbers[-1]}" if len(numbers) > 1 else f"round {numbers[0]}"
+    return Message.note(MISSED_CODE, "{org} missed {rounds}, because {cause}.", org=org, rounds=rounds, cause=cause)
 
 
 class MissedRounds:

@@ -15,8 +15,8 @@ from tests.tools.training import TrainingWorld
 pytestmark = [pytest.mark.tier("ci"), pytest.mark.virtual_time]
 
 
-def notes(world):
-    return missed_round_notes(world.bench.view, world.job)
+def notes(world, offline=()):
+    return missed_round_notes(world.bench.view, world.job, offline)
 
 
 async def crash_in_round_1(world, org):
@@ -69,8 +69,19 @@ async def test_a_failed_round_is_reported_and_only_its_member_has_the_error(tmp_
 
         assert notes(world)[0].startswith("m2 missed round 1, because")
         assert "This member missed round 1, because it could not train: Killed." in world.members["m2"].log
-        assert notes(world)[1].startswith("m2 missed rounds 2 to 3, because it was offline")
+        assert notes(world)[1] == "m2 missed rounds 2 to 3, because it had not joined or rejoined the training."
+        assert notes(world, offline={"m2"}) == notes(world), "being offline now doesn't explain a job that has ended"
         assert "Killed" not in str(notes(world))
+
+
+async def test_a_lasting_absence_has_the_cause_that_this_member_knows(tmp_path):
+    async with TrainingWorld(tmp_path, 3, length=40, minimum=2, rounds=50) as world:
+        await crash_in_round_1(world, "m2")
+
+        await world.until(lambda job: job.training_round >= 4)
+
+        assert notes(world, offline={"m2"}) == ("m2 is offline since round 1.",)
+        assert notes(world, offline={"m1"})[1].startswith("m2 is online, but has not been ready to train since round 2")
 
 
 async def test_a_member_that_waits_too_long_learns_the_setting(tmp_path):
