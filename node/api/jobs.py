@@ -70,6 +70,8 @@ class Tried:
     """Whether updates would be masked; "auto" if that depends on the network."""
     minimum: int | None = None
     """The job's `minimum`; None if it depends on the network."""
+    bits: int = 32
+    """The width of an update's values, in the smallest network that suits the job."""
 
 
 class Jobs:
@@ -242,7 +244,8 @@ class Jobs:
         family = JobSpec.lenient(terms.recipe).family
         wanted = (job.aggregation.secure or "auto") if family.is_exact else job.aggregation.secure
         secure = proposal.aggregation.secure and (bool(terms.participants) or wanted)
-        return Tried(terms, trial, secure, proposal.terms.minimum if terms.participants or job.minimum else None)
+        minimum = proposal.terms.minimum if terms.participants or job.minimum else None
+        return Tried(terms, trial, secure, minimum, proposal.bits_for(trial.update_values))
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:
         """Parse a job file. Raises `JobFileError` or `LearnerError` if the job is invalid."""

@@ -11,6 +11,8 @@ MASKING_SITES_MIN: Final = 3
 QUOTA_MB: Final = 10_240
 """The default quota of a job's output folder, in MiB."""
 UNIT_CHARACTERS_MAX = 128
+MAX_UPDATE_DEFAULT = 4.0
+"""The largest change of one value in a round of a secure or private job, unless its file sets another."""
 GROUP_IDS = "group_ids"
 """The unit of a job whose program says what a person is. That is the proposer's code, so no budget can have it."""
 

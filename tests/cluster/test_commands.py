@@ -321,7 +321,7 @@ def test_a_job_from_proposal_to_predictions(pair):
         pair.lepton(org, "job", "approve", job[:20], "--data", "data/rows.csv")
     watched = pair.lepton("west", "job", "watch", job).stdout
 
-    assert "\nTraining finished. Model SHA-256: " in watched
+    assert any(line.startswith("Training finished. Model SHA-256: ") for line in watched.splitlines())
     found = pair.json("west", "job", "list")
     assert all("recipe" not in one for one in found)
     shown = pair.json("west", "job", "show", job)
@@ -385,7 +385,7 @@ def test_from_rows_to_a_model_without_writing_a_column(pair):
     assert tried["held_out"]["auc"] > 0.9
     assert tried["leaves"]["categories"] == {"sex": ["f", "m"]}
     assert "lepton data remove patients-" in approved.stderr
-    assert "\nTraining finished. Model SHA-256: " in watched
+    assert any(line.startswith("Training finished. Model SHA-256: ") for line in watched.splitlines())
     assert after["recipe"]["start"]["sha256"] == before["model"]
     assert (after["rounds"], after["patience"], before["rounds"]) == (3, 10, 1)
     assert_fine_tunes(pair, job, table)

@@ -54,7 +54,7 @@ def rows_in(path):
 
 def test_table(follow, tmp_path):
     # Members choose their validation rows secretly, and with them the best round.
-    follow("table.md", Transcript(tolerance=0.04, varying="^(round|Saved to)"))
+    follow("table.md", Transcript(tolerance=0.04, varying="^(The result is|On your)"))
 
     with (tmp_path / "predicted.csv").open() as file:
         hits = [(float(row["disease_probability"]) > 0.5) == (row["disease"] == "1") for row in csv.DictReader(file)]
@@ -73,9 +73,10 @@ def test_forecast(follow, tmp_path):
 
 
 @pytest.mark.usefixtures("forked_programs")
-def test_script(follow, tmp_path):
+def test_script(follow, tmp_path, monkeypatch):
+    monkeypatch.setenv("LEPTON_UNCONFINED", "1")  # As the page says for a machine without a sandbox.
     # A script gets new seeds in each run.
-    follow("script.md", Transcript(tolerance=0.04, varying="^Result: the model of round"))
+    follow("script.md", Transcript(tolerance=0.04))
 
     model = torch.nn.Linear(2, 1)
     model.load_state_dict(torch.load(tmp_path / "model.pt"))

@@ -220,7 +220,7 @@ def test_a_new_model_family_takes_few_files_and_is_drafted_trained_shown_and_app
         "job new ada.csv --label ill --model mean --out mean.toml",
         "job check mean.toml --data ada.csv",
         "job watch JOB",
-        "job show JOB",
+        "job show JOB --verbose",
         "model show JOB",
         "model evaluate JOB",
         "model predict JOB --data bob.csv --out predicted.csv",
@@ -236,7 +236,7 @@ def test_a_new_model_family_takes_few_files_and_is_drafted_trained_shown_and_app
     assert len(touched) <= FAMILY_FILES_MAX
     assert {line: printed[line] for line in working if printed[line][0]} == {}
     assert tomllib.loads((tmp_path / "mean.toml").read_text())["recipe"]["model"] == {"kind": "mean"}
-    assert 'kind = "mean"' in printed["job show JOB"][1]
+    assert 'kind = "mean"' in printed["job show JOB --verbose"][1]
     assert '"kind": "mean"' in printed["model show JOB"][1]
     predicted = [
         float(row["ill_probability"]) for row in csv.DictReader(io.StringIO((tmp_path / "predicted.csv").read_text()))

@@ -32,6 +32,7 @@ from node.engine.training.algorithms.script_sums import FIRST_STATE, ScriptSums
 from node.engine.training.boosting_log import BoostingLog, BoostingProgress, read_forest
 from node.engine.training.report import result_warning
 from node.engine.training.retention import SELECTION_DELAY
+from node.learning.metrics.errors import own_metrics, standard_error
 from node.learning.spec.privacy import delta_warnings
 from node.learning.spec.statistics import OWN_COUNTS_NOTE, waived_protections
 from node.learning.spec.sums import Totals
@@ -305,6 +306,16 @@ class Federation:
             (self._folder / "optimizer").write_bytes(state.optimizer)
         self._state = replace(state, optimizer=None)
         return Digest(hashlib.sha256(file).digest())
+
+    def standard_errors(self, scores: RoundScores) -> dict[str, float]:
+        """Those of a round's scores, by site, where they are known."""
+        metric, classes = self._job.spec.selection.name, len(self._job.spec.recipe.classes)
+        errors = {
+            str(site.org): standard_error(metric, own_metrics(site.evaluations[scores.round]), classes)
+            for site in self._sites
+            if site.org in scores.scores
+        }
+        return {name: error for name, error in errors.items() if error is not None}
 
     def _score(self, number: int) -> RoundScores:
         evaluations = {str(site.org): site.evaluations[number] for site in self._sites if number in site.evaluations}

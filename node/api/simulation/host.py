@@ -116,6 +116,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         trimmed,
         stopped_because,
         naive,
+        federation.standard_errors(best),
     )
     if federation.late_error is None:
         return result

@@ -5,10 +5,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from node.app.text.units import counted
 from node.base.messages import is_warning, without_label
 from node.base.ml.metrics import BUILT_IN_METRICS, Evaluation, format_metric
 from node.base.ml.pooling import pooled_score
 from node.learning.evaluation.reports import RULE_TITLES, NaiveComparison
+from node.learning.metrics.errors import with_error
 from node.ledger.contracts.training.scores import counted_reports
 
 
@@ -88,6 +90,8 @@ class Simulation:
     """Why the job ended after its last round."""
     naive: dict[str, NaiveComparison] = field(default_factory=dict, repr=False)
     """Each site's comparison of the selected model with naive rules, such as the last known value."""
+    standard_errors: dict[str, float] = field(default_factory=dict, repr=False)
+    """Those of `best.scores`, by site, for an accuracy or a binary AUC. They assume independent rows."""
 
     @property
     def score(self) -> float | None:
@@ -100,8 +104,52 @@ class Simulation:
         return tuple(without_label(note) for note in self.notes if is_warning(note))
 
     def to_json(self) -> dict[str, Any]:
-        """Everything but the model, as `lepton simulate --json` prints it."""
-        return {"score": self.score} | {name: value for name, value in asdict(self).items() if name != "model"}
+        """Everything but the model and the standard errors, as `lepton simulate --json` prints it."""
+        fields = {name: value for name, value in asdict(self).items() if name not in ("model", "standard_errors")}
+        return {"score": self.score} | fields
+
+    @property
+    def standard_error(self) -> float | None:
+        """That of `score`. None unless it is an untrimmed mean, and a site's score has one."""
+        if self.trimmed or not self.standard_errors:
+            return None
+        weights = {name: self.sites[name].validation_rows or self.sites[name].rows for name in self.best.scores}
+        # The sites' rows are independent, so their variances add up.
+        terms = [weights[name] * error for name, error in self.standard_errors.items()]
+        return math.hypot(*terms) / sum(weights.values())
+
+    def verdict(self) -> list[str]:
+        """Sentences on the selected model's score, and on how it compares with the baselines."""
+        subject = f"Simulated {counted(len(self.sites), 'site')}"
+        if self.score is None:
+            return [f"{subject}. The model has no validation score."]
+        lines = [f"{subject}. The federated model scores {self.metric} {with_error(self.score, self.standard_error)}."]
+        if losing := sum(bool(naive.verdict) for naive in self.naive.values()):
+            lines[0] += f" At {counted(losing, 'site')}, a naive rule does as well or better."
+        if self.baselines is None:
+            return lines
+        others = {"training alone": self._mean(self._local_scores(self.baselines))}
+        if self.baselines.centralized is not None:
+            others["centralized training"] = self.baselines.centralized.score
+        comparisons = [
+            f"{self._comparison(self.score, other)} {name} ({shown(other)})"
+            for name, other in others.items()
+            if other is not None
+        ]
+        if comparisons:
+            lines.append(f"That is {', and '.join(comparisons)}.")
+        return lines
+
+    def _comparison(self, score: float, other: float) -> str:
+        if shown(score) == shown(other):
+            return "equal to"
+        if abs(score - other) <= (self.standard_error or 0):
+            return "within a standard error of"
+        return "better than" if (score > other) == self.maximize else "worse than"
+
+    @staticmethod
+    def _local_scores(baselines: Baselines) -> dict[str, float]:
+        return {site: scores.scores[site] for site, scores in baselines.local.items() if site in scores.scores}
 
     def __str__(self) -> str:
         title = f"Result: the model of round {self.best.round}"
@@ -110,7 +158,7 @@ class Simulation:
         columns: dict[str, list[float | None]] = {"federated": self._column(self.best)}
         if self.baselines is not None:
             local = self.baselines.local
-            own = {site: scores.scores[site] for site, scores in local.items() if site in scores.scores}
+            own = self._local_scores(self.baselines)
             columns["local-only"] = [*map(own.get, self.sites), self._mean(own)]
             everywhere = {site: one.score for site, one in local.items() if one.scores.keys() - {site}}
             if everywhere:
@@ -119,9 +167,15 @@ class Simulation:
                 columns["centralized"] = self._column(self.baselines.centralized)
         names = [*self.sites, self._mean_title]
         rows = [[name, *map(shown, values)] for name, *values in zip(names, *columns.values(), strict=True)]
+        header = ["site", *columns]
+        if self.standard_errors:
+            header.insert(2, "standard error")
+            errors = [*map(self.standard_errors.get, self.sites), self.standard_error]
+            for row, error in zip(rows, errors, strict=True):
+                row.insert(2, "-" if error is None else f"{error:.3f}")
         direction = "higher" if self.maximize else "lower"
         heading = f"{title}. Validation {self.metric} ({direction} is better):"
-        lines = [heading, table([["site", *columns], *rows])]
+        lines = [heading, table([header, *rows])]
         if absent := [site for site in self.sites if site not in self.best.scores]:
             lines.append(f"Means leave out the sites that have no {self.metric}: {', '.join(absent)}.")
         return "\n".join([*lines, *self._naive_lines()])
@@ -142,10 +196,7 @@ class Simulation:
 
     @property
     def _mean_title(self) -> str:
-        if self.trimmed:
-            return "trimmed mean"
-        is_pooled = any(site.validation_rows is not None for site in self.sites.values())
-        return "weighted mean" if is_pooled else "mean"
+        return "trimmed mean" if self.trimmed else "weighted mean"
 
     def _column(self, scores: Scores) -> list[float | None]:
         return [*map(scores.scores.get, self.sites), scores.score]
@@ -175,6 +226,9 @@ class SimulatedEvaluation(Simulation):
     def to_json(self) -> dict[str, Any]:
         fields = {name: value for name, value in Simulation.to_json(self).items() if name != "ratios"}
         return fields | {"means": self.means}
+
+    def verdict(self) -> list[str]:
+        return [f"Evaluated the model at {counted(len(self.sites), 'site')}."]
 
     def __str__(self) -> str:
         means = self.means

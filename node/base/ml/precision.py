@@ -11,6 +11,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.limits import MAX_UPDATE_DEFAULT
 from node.base.messages import Message
 from node.base.ml import kernels
 from node.base.ml.normalization import STATISTICS_SCALE, NormLayer, Span
@@ -79,9 +80,13 @@ def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tup
     notes = _clipping(report, f"max_update = {max_update:g}", is_adjustable=True)
     if small:
         counts = _listed([(tensor, tensor.underflowed) for tensor in small])
+        remedy = "raise the learning rate"
+        # The default resolves ordinary training, and a lower limit would clip the tensors that change most.
+        if max_update > MAX_UPDATE_DEFAULT and not any(tensor.clipped for tensor in report):
+            remedy += f", or bring max_update = {max_update:g} closer to its default of {MAX_UPDATE_DEFAULT:g}"
         notes.append(
-            f"Changes are below the finest resolution, {_step(max_update):.2g}, in {counts}. If the model does not "
-            f"learn, lower max_update in the job's [aggregation] table; it is {max_update:g}."
+            f"Changes are below the finest resolution, {_step(max_update):.2g}, in {counts}. That is harmless for "
+            f"values that barely train, such as unused embedding rows. If the model does not learn, {remedy}."
         )
     return tuple(notes)
 

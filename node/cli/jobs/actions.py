@@ -13,8 +13,9 @@ from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt, is_interactive
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
 from node.cli.jobs.group import JobId
-from node.cli.jobs.protections import print_averaging, print_protections, suggest_job_data
+from node.cli.jobs.protections import print_averaging, print_protections, protections_line, suggest_job_data
 from node.cli.jobs.status import missing_approvals, start_advice
+from node.cli.verbose import is_verbose
 from node.edge.rpc import OperatorError
 from node.ledger.contracts.training import (
     DEADLINE_MS_MAX,
@@ -340,33 +341,38 @@ def leave(
 
 
 def _proposal_summary(folder: MemberFolder, outcome: Outcome) -> str:
-    early = ""
+    id_ = outcome.id[:16]
     data = suggest_data()
+    details = []
     # The proposal is already on the ledger, so a failed query must not fail the command.
     with suppress(OperatorError):
         job = call_member(folder, lambda member: member.jobs.get(outcome.id))
-        print_protections(job["protections"])
-        print_averaging(job)
+        if is_verbose():
+            print_protections(job["protections"])
+            print_averaging(job)
         data = suggest_job_data(job)
+        details.append(protections_line(job))
         if job["start_with"] is not None:
-            early = (
-                f"\nTo start it once {job['start_with']} have approved, run: {suggest('job start')} {outcome.id[:16]}"
-            )
-    return (
-        f"Proposed job {outcome.id[:16]}. Training starts once every participant has approved it.\n"
-        f"To review it, run: {suggest('job show')} {outcome.id[:16]}\n"
-        f"To approve it, run: {suggest('job approve')} {outcome.id[:16]} {data}{early}"
-    )
+            details.append(f"To start it once {job['start_with']} have approved, run: {suggest('job start')} {id_}")
+    lines = [
+        f"Proposed job {id_}. Training starts once every participant has approved it.",
+        f"To review it, run: {suggest('job show')} {id_}",
+        f"To approve it, run: {suggest('job approve')} {id_} {data}",
+    ]
+    return "\n".join([*lines, *details])
 
 
 def _approval_summary(folder: MemberFolder, job: str) -> str:
     summary = f"Approved job {job[:16]}."
+    watch = f"{suggest('job watch')} {job[:16]}"
     # The approval is already on the ledger, so a failed query must not fail the command.
     with suppress(OperatorError):
         approved = call_member(folder, lambda member: member.jobs.get(job))
         if missing := missing_approvals(approved):
-            return f"{summary} Waiting for: {', '.join(missing)}. {start_advice(approved)}".rstrip()
+            next_step = start_advice(approved) or f"To follow the job, run: {watch}"
+            return f"{summary} Waiting for: {', '.join(missing)}.\n{next_step}"
         if "evaluation" in approved:
-            return f"{summary} To wait for the scores, run: {suggest('job watch')} {job[:16]}"
-        print_averaging(approved)
-    return f"{summary} To follow the training, run: {suggest('job watch')} {job[:16]}"
+            return f"{summary} To wait for the scores, run: {watch}"
+        if is_verbose():
+            print_averaging(approved)
+    return f"{summary} To follow the training, run: {watch}"

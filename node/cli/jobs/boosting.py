@@ -1,13 +1,13 @@
 """Formats the progress and results of a tree job, whose hundreds of rounds must fit on a screen."""
 
 import math
-from typing import Final
+from typing import Final, Literal
 
 from node.api.shapes import Boosting, Job
 from node.app.jobs.progress import early_stop, format_loss, loss_name, pooled_losses, round_count
 from node.app.text.units import counted
 from node.cli.basics import print_table
-from node.cli.jobs.metrics import local_metric_rows, number
+from node.cli.jobs.metrics import local_metric_rows, own_score
 
 LINES_MAX: Final = 20
 """How many of a job's rounds `job watch` prints after the first."""
@@ -32,11 +32,16 @@ class RoundLines:
         step = LINE_ROUNDS_MIN * math.ceil(boosting["rounds_max"] / (LINE_ROUNDS_MIN * LINES_MAX))
         self._next = (rounds // step + 1) * step
         here = boosting["here"]
-        name, key = ("R²", "r_squared") if boosting["loss"] == "rmse" else ("AUC", "auc")
-        own = f"; your {name} {number(here[key])}" if here and here[key] is not None else ""
+        name, key = own_metric(boosting)
+        own = f"; your {name} {own_score(job, here, key)}" if here and here[key] is not None else ""
         if here and own and here["round"] != rounds:
             own += f" (round {here['round']})"
         return [f"round {rounds:>3}: {losses}{own}"]
+
+
+def own_metric(boosting: Boosting) -> tuple[str, Literal["r_squared", "auc"]]:
+    """The title and key of the metric that shows how trees do on this member's rows."""
+    return ("R²", "r_squared") if boosting["loss"] == "rmse" else ("AUC", "auc")
 
 
 def activity(job: Job, boosting: Boosting) -> str:
@@ -87,4 +92,4 @@ def print_losses(job: Job, boosting: Boosting) -> None:
     here = next((entry["here"] for entry in job["figures"]), None) if is_done else boosting["here"]
     if here is not None:
         model = "final" if is_done else f"round {here['round']}"
-        print_table(f"{model} model on your {here['rows']:,} held-out rows", ["", ""], local_metric_rows(here))
+        print_table(f"{model} model on your {here['rows']:,} held-out rows", ["", ""], local_metric_rows(job, here))

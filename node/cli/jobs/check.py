@@ -1,5 +1,6 @@
 """`lepton job check`: test a job file locally, without a daemon."""
 
+import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
@@ -18,11 +19,13 @@ from node.app.text.units import counted
 from node.base.limits import GROUP_IDS
 from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.base.ml.selection import resolution_notes
-from node.cli.basics import Json, console, print_json, print_table
+from node.cli.basics import Json, console, print_json, print_table, print_text
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
 from node.cli.jobs.naive import print_naive
+from node.cli.jobs.verdict import verdict_lines, why_unapprovable
+from node.cli.verbose import is_verbose
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe
@@ -35,7 +38,7 @@ if TYPE_CHECKING:
     from node.learning.backends.interface import Boosted
     from node.learning.evaluation.dry_run import Trial
 
-VALUE_BYTES = 4
+FULL_BITS = 32
 FEATURES_SHOWN = 5
 TOO_FEW_TO_TEST = (
     f"These metrics are unreliable: they need at least {REPORTED_ROWS_MIN} held-out rows, and "
@@ -69,10 +72,12 @@ def check(
 ) -> None:
     """Test a job file by training on your data only.
 
-    Reports the metrics, what a federated run would share, and what could keep other members from joining. A quarter of
-    the rows is held out for evaluation, by group if `held_out` or the privacy `unit` names one; with
+    Reports the score and any warnings. --verbose adds what a federated run would share, and what could keep other
+    members from joining. Nothing leaves this machine.
+
+    A quarter of the rows is held out for evaluation, by group if `held_out` or the privacy `unit` names one; with
     `held_out.latest`, the latest fifth is. A Flower app or a script splits the data itself. A private job is trained
-    with and without noise. Nothing leaves this machine.
+    with and without noise.
 
     Example: lepton job check job.toml --data rows.csv
     """
@@ -93,44 +98,59 @@ def check(
             ),
         )
     terms, trial = tried.terms, tried.trial
-    print_notes([*trial.notes, *resolution_notes(JobSpec.parse(terms.recipe).selection)])
-    recipe = JobSpec.parse(terms.recipe).recipe
-    rounds = form_of(recipe.family).file_rounds(recipe, terms.rounds)
+    spec = JobSpec.parse(terms.recipe)
+    notes = [*trial.notes, *resolution_notes(spec.selection)]
+    rounds = form_of(spec.family).file_rounds(spec.recipe, terms.rounds)
     if json:
+        print_notes(notes)
         print_json(trial_as_json(terms.recipe, rounds, trial))
         return
+    print_text("\n".join(verdict_lines(file, data, spec, trial, environment)))
+    print_notes(notes)
+    print_naive(trial.naive)
     # A program's sandbox writes its own trial, so only the recipe says whether the model is trees.
-    if recipe.family.sums_histograms and trial.boosted is not None:
-        _print_trees(file, data, rounds, tried, trial.boosted)
-        return
-    print_trial(file, data, rounds, trial, secure=tried.secure, owns_loop=recipe.family.owns_loop)
+    boosted = trial.boosted if spec.family.sums_histograms else None
+    if boosted is None:
+        _print_reliability(trial, owns_loop=spec.family.owns_loop)
+    else:
+        _print_tree_problems(spec, trial, boosted)
     if (guarantee := _guarantee(terms.recipe)) is not None:
         console.print(
             f"Differential privacy: {guarantee}. The noise differs on every run, and it matters less in a federated "
-            "run, which averages the members' noise. The metrics above are not private.",
+            "run, which averages the members' noise. These metrics are not private.",
             soft_wrap=True,
         )
-    obstacles = [*_policy_rows(terms.recipe, tried.secure, tried.minimum), *_obstacle_rows(terms.recipe, trial)]
-    print_table("what could keep other members from joining", ["cause", "details"], obstacles)
+    if not is_verbose():
+        print_text("To see what a federated run would share, and what could keep others from joining, add --verbose.")
+    elif boosted is not None:
+        _print_trees(file, data, rounds, tried, boosted)
+    else:
+        _print_metrics(file, data, rounds, trial)
+        _print_shared(trial, tried.secure, tried.bits)
+        obstacles = [*_policy_rows(terms.recipe, tried.secure, tried.minimum), *_obstacle_rows(terms.recipe, trial)]
+        print_table("what could keep other members from joining", ["cause", "details"], obstacles)
+
+
+def _print_tree_problems(spec: JobSpec, trial: "Trial", boosted: "Boosted") -> None:
+    if not any(boosted.importances.values()):
+        penalties = [name for name in ("gamma", "reg_alpha") if getattr(spec.trees, name)]
+        print_text(f"No tree has a split; try a lower {' or '.join([*penalties, 'min_child_weight'])}.")
+    if not trial.held_out.has_enough_rows:
+        print_text(TOO_FEW_TO_TEST)
 
 
 def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted: "Boosted") -> None:
     trial, spec = tried.trial, JobSpec.parse(tried.terms.recipe)
     rounds = f"{boosted.rounds} of {rounds_max}" + (", stopped early" if boosted.rounds < rounds_max else "")
     features = [f"{name} {share:.0%}" for name, share in boosted.importances.items() if share][:FEATURES_SHOWN]
-    penalties = [name for name in ("gamma", "reg_alpha") if getattr(spec.trees, name)]
-    no_split = f"none: no tree has a split; try a lower {' or '.join([*penalties, 'min_child_weight'])}"
     results = [
         *_metric_rows(trial.held_out, trial.auc_error),
         *_majority_rows(trial.class_rows),
         ("trained on", f"{counted(trial.trained_on, 'row')}, in {trial.round_s * boosted.rounds:.1f} s"),
         ("boosting rounds", f"{rounds}; the model keeps {boosted.kept_rounds}"),
-        ("top features by gain", ", ".join(features) or no_split),
+        ("top features by gain", ", ".join(features) or "none"),
     ]
     print_table(f"local-only run of {file} on {data}", ["", ""], results)
-    print_naive(trial.naive)
-    if not trial.held_out.has_enough_rows:
-        console.print(TOO_FEW_TO_TEST, soft_wrap=True)
     masking = {
         True: "masked",
         "auto": f"masked if the job has {SECURE_MINIMUM} or more participants",
@@ -143,7 +163,6 @@ def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted:
         [*_shared_rows(trial), ("participants", histograms)],
     )
     console.print(LEARN_HISTOGRAMS, soft_wrap=True)
-    _print_outside(trial)
     limits = [
         "allow_trees = false",
         "k_min without allow_trees = true",
@@ -167,21 +186,22 @@ def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted:
 def trial_progress(*, quiet: bool) -> Iterator[Callable[[int, int], None]]:
     """Show a progress bar. Yields a callback that takes the completed and the total number of rounds."""
     columns = (text_column("training rounds"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
-    with Progress(*columns, console=console, disable=quiet) as progress:
+    with Progress(*columns, console=console, disable=quiet or not console.is_terminal, transient=True) as progress:
         task = progress.add_task("", total=None)
         yield lambda done, total: progress.update(task, completed=done, total=total)
 
 
-def print_trial(
-    file: Path,
-    data: Path,
-    rounds: int,
-    trial: "Trial",
-    *,
-    secure: bool | Literal["auto"] = False,
-    owns_loop: bool = False,
-) -> None:
-    """Print a dry run's metrics, and what a federated run would share."""
+def print_trial(file: Path, data: Path, rounds: int, trial: "Trial") -> None:
+    """Print the metrics of a program's dry run, and what a federated run would share."""
+    _print_metrics(file, data, rounds, trial)
+    print_naive(trial.naive)
+    _print_reliability(trial, owns_loop=False)
+    _print_shared(trial, False, FULL_BITS)
+    if trial.outside:
+        print_text(why_unapprovable(trial))
+
+
+def _print_metrics(file: Path, data: Path, rounds: int, trial: "Trial") -> None:
     noiseless = [] if trial.without_noise is None else _metric_rows(trial.without_noise)
     print_table(
         f"local-only run of {file} on {data}",
@@ -195,21 +215,18 @@ def print_trial(
             ("time per round", f"{trial.round_s:.2f} s"),
         ],
     )
-    print_naive(trial.naive)
+
+
+def _print_reliability(trial: "Trial", *, owns_loop: bool) -> None:
     if not trial.held_out.rows:
         console.print(NOT_EVALUATED, soft_wrap=True)
     elif not trial.held_out.has_enough_rows:
         console.print(TOO_FEW_REPORTED if owns_loop else TOO_FEW_ROWS, POOLED_TOTAL, soft_wrap=True)
-    print_table(
-        "what a federated run would share", ["shared with", "data"], [*_shared_rows(trial), _update_row(trial, secure)]
-    )
-    _print_outside(trial)
 
 
-def _print_outside(trial: "Trial") -> None:
-    if trial.outside:
-        reasons = "; ".join(f"{name}: {why}" for name, why in trial.outside.items())
-        console.print(f"Approving the job with this data would fail: {reasons}", soft_wrap=True)
+def _print_shared(trial: "Trial", secure: bool | Literal["auto"], bits: int) -> None:
+    rows = [*_shared_rows(trial), _update_row(trial, secure, bits)]
+    print_table("what a federated run would share", ["shared with", "data"], rows)
 
 
 def _majority_rows(class_rows: tuple[int, ...]) -> list[tuple[str, str]]:
@@ -242,20 +259,23 @@ def _label_metric_rows(evaluation: "Evaluation", held_out: str, auc_error: float
     ]
 
 
-def _values(trial: "Trial") -> str:
-    size_bytes = trial.update_values * VALUE_BYTES
+def _values(trial: "Trial", bits: int = FULL_BITS) -> str:
+    size_bytes = math.ceil(trial.update_values * bits / 8)
     size = counted(size_bytes, "byte") if size_bytes < 1024 else f"{size_bytes / 1024:,.1f} KiB"
+    if bits < FULL_BITS:
+        # Buffers and small tensors keep their full width.
+        size = f"about {size} at {bits} bits each"
     return f"{trial.update_values:,} values ({size})"
 
 
-def _update_row(trial: "Trial", secure: bool | Literal["auto"]) -> tuple[str, str]:
+def _update_row(trial: "Trial", secure: bool | Literal["auto"], bits: int) -> tuple[str, str]:
     masking = {
         True: "masked by secure aggregation, so that only sums can be read",
         "auto": f"masked by secure aggregation if the job has {AUTO_PARTICIPANTS_MIN} or more participants",
         False: "not masked, because secure aggregation is off",
     }[secure]
     update = "update" if trial.without_noise is None else "update with noise"
-    return "participants, in shards", f"one {update} per round: up to {_values(trial)}{_growth(trial)}, {masking}"
+    return "participants, in shards", f"one {update} per round: up to {_values(trial, bits)}{_growth(trial)}, {masking}"
 
 
 def _shared_rows(trial: "Trial") -> list[tuple[str, str]]:

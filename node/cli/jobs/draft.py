@@ -12,8 +12,9 @@ from node.api import Member
 from node.api.member import known_protocol
 from node.app.authoring.drafts.program import require_replaceable
 from node.app.authoring.drafts.templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
+from node.app.text.member_lists import some_of
 from node.app.text.units import counted
-from node.cli.basics import CommandError, MemberFolder, console, print_note, print_table, write_out
+from node.cli.basics import CommandError, MemberFolder, console, print_table, print_text, write_out
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import (
@@ -30,6 +31,7 @@ from node.cli.jobs.draft_options import (
     reject_arguments,
     reject_options,
 )
+from node.cli.jobs.steps import check_step
 from node.cli.progress import byte_bar
 from node.learning.spec.families import DRAFTABLE
 from node.ledger.contracts.training import PARTICIPANTS_MAX
@@ -222,7 +224,7 @@ def _from_table(
         require_options(DRAFTABLE[model], event=event, epsilon=epsilon)
     out = target.out
     require_replaceable(out, force=target.force)
-    with byte_bar("reading") as bar:
+    with byte_bar("reading", quiet=not console.is_terminal) as bar:
         draft = call_member(
             folder,
             lambda member: member.jobs.draft(
@@ -239,20 +241,39 @@ def _from_table(
                 **series,
             ),
         )
-    print_notes(draft.job.notes)
     write_out(out, draft.text(out, name=target.name, purpose=target.purpose, epsilon=epsilon), private=True)
     plan = draft.job.plan(is_private=epsilon is not None)
-    rows = [_label_row(draft.job.label), *map(_draft_row, plan.inputs)]
-    print_table(f"columns in {out}", ["column", "kind", "notes"], rows)
-    print_notes(plan.notes)
+    notes = [*draft.job.notes, *plan.notes]
     if epsilon is not None:
-        print_notes([PUBLIC_KNOWLEDGE, *draft.job.unit_notes])
+        notes += [PUBLIC_KNOWLEDGE, *draft.job.unit_notes]
     elif draft.job.suits_trees:
-        print_note(TREES_SUGGESTION)
-    # Validate after writing, so that a draft that exceeds a limit is there to be edited.
-    Member(folder.dir, say=print_note).jobs.read(out)
-    is_data_set = source.path is not None and not Path(source.path).exists()
-    _print_next_step(out, source.path or "FILE", draft.job.options, is_data_set=is_data_set)
+        notes.append(TREES_SUGGESTION)
+    try:
+        # Validate after writing, so that a draft that exceeds a limit is there to be edited.
+        Member(folder.dir, say=notes.append).jobs.read(out)
+        is_data_set = source.path is not None and not Path(source.path).exists()
+        _print_next_step(out, source.path or "FILE", draft.job.options, is_data_set=is_data_set)
+        print_text(_columns_summary(draft.job.label, plan.inputs))
+    finally:
+        print_notes(notes)
+        rows = [_label_row(draft.job.label), *map(_draft_row, plan.inputs)]
+        print_table(f"columns in {out}", ["column", "kind", "notes"], rows)
+
+
+def _columns_summary(label: "Input", inputs: Sequence["Input"]) -> str:
+    # Imported lazily: loads pyarrow.
+    from node.app.authoring.drafts.leakage import may_leak
+
+    taken = [column for column in inputs if column.is_taken]
+    summary = f"The job predicts {label.name} from {counted(len(taken), 'column')}"
+    if excluded := len(inputs) - len(taken):
+        summary += f", and excludes {excluded:,}"
+    if suspects := [column.name for column in taken if may_leak(column)]:
+        return (
+            f"{summary}.\nWARNING: {some_of(suspects)} may give {label.name} away, which makes scores too good. "
+            "Delete any input that you won't know when you predict."
+        )
+    return f"{summary}. Delete any input that you won't know when you predict."
 
 
 def _label_row(label: "Input") -> tuple[str, str, str]:
@@ -308,9 +329,9 @@ def _from_script(
     )
     summary = [("rounds", str(draft.rounds)), ("arguments", shlex.join(draft.arguments) or "none")]
     summary += [("program", str(draft.program)), ("files for participants", ", ".join(draft.files))]
-    print_table(f"training script in {out}", ["", ""], summary)
-    print_notes(draft.notes)
     _print_next_step(out, data, environment=environment)
+    print_notes(draft.notes)
+    print_table(f"training script in {out}", ["", ""], summary)
 
 
 def _from_flower(
@@ -340,20 +361,17 @@ def _from_flower(
         force=target.force,
         protocol=call_member(folder, known_protocol),
     )
+    _print_next_step(out, data or "PATH")
     summary = [("strategy", draft.strategy), ("rounds", str(draft.rounds)), ("program", str(draft.program))]
     print_table(f"Flower app in {out}", ["", ""], [*summary, ("files for participants", ", ".join(draft.files))])
     print_table("differences from Flower", [""], [(difference,) for difference in draft.differences])
-    _print_next_step(out, data or "PATH")
 
 
 def _print_next_step(
     out: Path, data: Path | str, options: str = "", *, is_data_set: bool = False, environment: str = ""
 ) -> None:
-    check = shlex.join(["lepton", "job", "check", str(out), "--data", str(data)])
-    if environment:
-        check += f" --environment {shlex.quote(environment)}"
-    advice = f"Wrote {out}. Review it, then test it with: {check}"
+    advice = f"Wrote {out}. {check_step(out, data, environment)}"
     if options:
         approve = shlex.join(["lepton", "job", "approve", "JOB", "--dataset" if is_data_set else "--data", str(data)])
         advice += f" {options}\nThese options are not part of the job, so approve it with: {approve} {options}"
-    console.print(advice, markup=False, soft_wrap=True)
+    print_text(advice)

@@ -1,6 +1,6 @@
 """Formats a job's evaluation metrics: per member, per round, and side by side with another job."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from node.app.jobs.progress import pooled_losses, round_count
@@ -8,6 +8,7 @@ from node.app.jobs.selection import overall_score
 from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.cli.basics import console, print_table
 from node.cli.jobs.pooled_scores import membership_change, print_pooled
+from node.learning.metrics.errors import standard_error, with_error
 from node.learning.spec.job import JobSpec
 
 _BARS = "▁▂▃▄▅▆▇█"
@@ -61,22 +62,53 @@ def round_line(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
     history = [overall_score(job, other) for other in so_far]
     if all(overall is None for overall in history):
         history = [metric_value(job, other) for other in so_far]
-    value = metric_value(job, entry)
-    scope = "" if overall_score(job, entry) is not None else " (your data only)"
-    if job.get("pooled_metrics") and not scope:
-        scope = " (weighted mean)" if entry["pooled_scores"] else " (weighted mean, rounded)"
-    text = "undefined" if value is None else format_metric(value)
-    line = f"round {entry['training_round']:>3}: {metric_name(job)} {text}{scope}  {curve(history)}"
+    line = f"round {entry['training_round']:>3}: {score_text(job, entry)}  {curve(history)}"
     if change := membership_change(job["figures"], entry):
         line = f"{change}\n{line}"
-    own = {} if entry["here"] is None else entry["here"].get("metrics", {})
-    main = JobSpec.from_json(job.get("recipe")).selection.name
-    names = [name for name in own if name != main][:OTHER_METRICS_MAX]
-    if names and main in own and overall_score(job, entry) is not None:
-        # Otherwise another metric would read as this member's value of the overall one.
-        names.insert(0, main)
-    scores = ", ".join(f"{name} {format_metric(own[name])}" for name in names)
+    scores = ", ".join(_own_scores(job, entry))
     return f"{line}  your data: {scores}" if scores else line
+
+
+def score_text(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
+    """A round's metric and whose rows it covers, such as `AUC 0.865 (weighted mean)`."""
+    overall = overall_score(job, entry)
+    if overall is None:
+        return f"{metric_name(job)} {own_score(job, entry['here']) or 'undefined'} (your data only)"
+    scope = "weighted mean" if entry.get("pooled_scores") else "mean of rounded scores"
+    if job.get("pooled_metrics") and not entry["pooled_scores"]:
+        scope = "weighted mean, rounded"
+    return f"{metric_name(job)} {format_metric(overall)} ({scope})"
+
+
+def own_score(job: Mapping[str, Any], here: Mapping[str, Any] | None, metric: str = "") -> str:
+    """This member's unrounded `metric`, by default the job's, with its standard error. Empty if it is undefined."""
+    if here is None:
+        return ""
+    name = metric or JobSpec.from_json(job.get("recipe")).selection.name
+    value = here.get("metrics", {}).get(name, here[metric or "headline"])
+    if value is None:
+        return ""
+    return with_error(value, standard_error(name, here, class_count(job)))
+
+
+def class_count(job: Mapping[str, Any]) -> int:
+    """The number of the label's categories; 0 for other labels. A proposal may contain any JSON."""
+    match job.get("recipe"):
+        case {"label": {"categories": list(categories)}}:
+            return len(categories)
+    return 0
+
+
+def _own_scores(job: Mapping[str, Any], entry: Mapping[str, Any]) -> list[str]:
+    """This member's scores that `score_text` lacks."""
+    if entry["here"] is None:
+        return []
+    metrics = entry["here"].get("metrics", {})
+    main = JobSpec.from_json(job.get("recipe")).selection.name
+    scores = [f"{name} {format_metric(value)}" for name, value in metrics.items() if name != main][:OTHER_METRICS_MAX]
+    if overall_score(job, entry) is not None and (own := own_score(job, entry["here"])):
+        scores.insert(0, f"{metric_name(job)} {own}")
+    return scores
 
 
 def print_metrics(job: Mapping[str, Any]) -> None:
@@ -100,7 +132,7 @@ def print_metrics(job: Mapping[str, Any]) -> None:
     elif orgs:
         print_table(title, ["member", "training rows", *columns], rows)
         console.print(rounding_note(job), markup=False, highlight=False, soft_wrap=True)
-        if len({frozenset(entry["members"]) for entry in shown.values() if entry.get("is_complete")}) > 1:
+        if has_different_scorers(shown.values()):
             console.print(DIFFERENT_SCORERS, markup=False, highlight=False, soft_wrap=True)
         if omitted := [org for org in job["participants"] if org in job["rows"] and org not in orgs]:
             console.print(
@@ -115,15 +147,21 @@ def print_metrics(job: Mapping[str, Any]) -> None:
         print_table(title, ["no published scores", *columns], [own])
     if result["here"] is not None:
         title = f"round {result['training_round']} model on your {result['here']['rows']:,} held-out rows"
-        print_table(title, ["", ""], local_metric_rows(result["here"]))
+        print_table(title, ["", ""], local_metric_rows(job, result["here"]))
 
 
-def local_metric_rows(local: Mapping[str, Any]) -> list[tuple[str, str]]:
+def has_different_scorers(entries: Iterable[Mapping[str, Any]]) -> bool:
+    """Whether different members published the scores of these models."""
+    return len({frozenset(entry["members"]) for entry in entries if entry.get("is_complete")}) > 1
+
+
+def local_metric_rows(job: Mapping[str, Any], local: Mapping[str, Any]) -> list[tuple[str, str]]:
     """This member's metrics, with confidence intervals where they can be computed."""
+    classes = class_count(job)
     rows = [
         *((name, number(value)) for name, value in local.get("metrics", {}).items()),
-        ("AUC", _with_interval(local["auc"], local["auc_error"])),
-        ("accuracy", _with_interval(local["accuracy"], proportion_error(local["accuracy"], local["rows"]))),
+        ("AUC", _with_interval(local["auc"], standard_error("auc", local, classes))),
+        ("accuracy", _with_interval(local["accuracy"], standard_error("accuracy", local, classes))),
         ("F1", number(local["f1"])),
         ("log loss", number(local["log_loss"])),
         ("calibration error", number(local["calibration_error"])),
@@ -133,13 +171,6 @@ def local_metric_rows(local: Mapping[str, Any]) -> list[tuple[str, str]]:
     return [(name, text) for name, text in rows if text]
 
 
-def proportion_error(proportion: float | None, rows: int) -> float | None:
-    """The standard error of a proportion. None at 0 and 1, where the normal approximation fails."""
-    return (
-        None if proportion is None or not 0 < proportion < 1 else float((proportion * (1 - proportion) / rows) ** 0.5)
-    )
-
-
 def comparison_rows(jobs: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
     """The rows of a table with one column per job."""
     results = [
@@ -147,7 +178,8 @@ def comparison_rows(jobs: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
     ]
     orgs = sorted({org for entry in results if entry is not None for org in entry["members"]})
     local = [
-        {} if entry is None or entry["here"] is None else dict(local_metric_rows(entry["here"])) for entry in results
+        {} if entry is None or entry["here"] is None else dict(local_metric_rows(job, entry["here"]))
+        for job, entry in zip(jobs, results, strict=True)
     ]
     overall = [None if entry is None else overall_score(job, entry) for job, entry in zip(jobs, results, strict=True)]
     # Trees publish no scores.

@@ -4,35 +4,48 @@ import typer
 
 from node.api import Member
 from node.api.shapes import Job
-from node.cli.basics import Json, print_json, print_table
+from node.cli.basics import Json, print_json, print_table, print_text
 from node.cli.common import call_member
 from node.cli.jobs.boosting import print_losses
 from node.cli.jobs.group import JobId
 from node.cli.jobs.metrics import comparison_rows, print_metrics
 from node.cli.jobs.scores import print_scores
 from node.cli.jobs.status import local_error
+from node.cli.jobs.summary import awaits_approval, summary_lines
 from node.cli.jobs.terms import print_job
+from node.cli.verbose import is_verbose
 
 
 def show(context: typer.Context, job: JobId, json: Json = False) -> None:
-    """Show a job's terms, protections, participants, recipe and metrics.
+    """Show a job's state, its best score, who is missing, its protections and the next command.
 
-    The recipe defines the columns, the model and the training settings.
+    With --verbose, and while the job waits for your approval, it also shows all terms, the participants, the metrics
+    and the recipe, which defines the columns, the model and the training settings.
 
-    Example: lepton job show 3f9a --json
+    Example: lepton job show 3f9a --verbose
     """
     details = call_member(context.obj, lambda member: member.jobs.get(job))
     if json:
         print_json(details)
         return
-    status = call_member(context.obj, lambda member: member.status()) if details.get("failing") else None
-    print_job(details, "" if status is None else local_error(details, status))
+    status = call_member(context.obj, lambda member: member.status())
+    print_text("\n".join(summary_lines(details, status, is_remote=bool(context.obj.remote))))
+    is_complete = is_verbose() or awaits_approval(details, status)
+    if is_complete:
+        print_job(details, local_error(details, status) if details.get("failing") else "")
     if "evaluation" in details:
         print_scores(details)
-    elif boosting := details.get("boosting"):
-        print_losses(details, boosting)
+    elif is_complete:
+        _print_metrics(details)
+    if not is_complete:
+        print_text("For all terms, participants and metrics, add --verbose.")
+
+
+def _print_metrics(job: Job) -> None:
+    if boosting := job.get("boosting"):
+        print_losses(job, boosting)
     else:
-        print_metrics(details)
+        print_metrics(job)
 
 
 def compare(context: typer.Context, first: JobId, second: JobId, json: Json = False) -> None:

@@ -1,20 +1,29 @@
 """`lepton simulate`: run a job's sites on this machine, without daemons."""
 
+import shlex
 import sys
 import tomllib
 import warnings
-from contextlib import redirect_stdout
+from contextlib import AbstractContextManager, nullcontext, redirect_stdout
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 from typer import Argument, Option
 
+from node.app.authoring.files.jobfile import JobFile
+from node.base.errors import ExplainedError
+from node.base.messages import is_warning
 from node.base.read_hints import code_hints
-from node.cli.basics import CommandError, Json, error_code, print_json, print_text
+from node.cli.basics import CommandError, Json, console, error_code, print_json, print_text
+from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
+from node.cli.jobs.steps import propose_step
 from node.cli.local.spawn_options import SEED_MAX
+from node.cli.verbose import is_verbose
 from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
+
+JOB_SUFFIXES = (".toml", ".json")
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -84,7 +93,7 @@ def simulate(
     """Debug and tune a job on this machine, without daemons.
 
     Runs the sites one at a time, with the daemon's own training and aggregation code, and without a sandbox. Prints
-    appear with their site's name, and breakpoint() works.
+    appear with their site's name, and breakpoint() works. A built-in model's rounds appear only with --verbose.
 
     lepton simulate job.toml --data rows.csv --split-by hospital --baselines
 
@@ -95,9 +104,14 @@ def simulate(
     from node.api.simulation import client
     from node.api.simulation.request import SimulationError
 
+    # A program's output and rounds are what its author debugs with.
+    is_brief = not (quiet or json or is_verbose()) and _is_built_in(job)
+    waiting: AbstractContextManager[object] = nullcontext()
+    if is_brief and console.is_terminal:
+        waiting = console.status("Simulating. To see every round, add --verbose.")
     failure = None
     try:
-        with redirect_stdout(sys.stderr if json else sys.stdout), warnings.catch_warnings(action="ignore"):
+        with waiting, redirect_stdout(sys.stderr if json else sys.stdout), warnings.catch_warnings(action="ignore"):
             result = client.simulate(
                 job,
                 data or (),
@@ -119,7 +133,7 @@ def simulate(
                 outputs=outputs,
                 device=device,
                 environment=environment and _folder_of(context.obj.dir, environment),
-                quiet=quiet,
+                quiet=quiet or is_brief,
             )
     except SimulationError as error:
         for hidden_output in getattr(error, "__notes__", ()):
@@ -130,12 +144,39 @@ def simulate(
     if json:
         print_json(result.to_json() | ({} if failure is None else {"error": str(failure), "code": error_code(failure)}))
     else:
-        print_text(str(result) + ("" if out is None else f"\nWrote {out}"))
+        lines = result.verdict()
+        if failure is None:
+            lines += _next_step(job, is_changed=bool(settings) or rounds is not None)
+        print_text("\n".join([*lines, str(result)]) + ("" if out is None else f"\nWrote {out}"))
+    if is_brief:
+        print_text(result.stopped_because)
+        print_notes([note for note in result.notes if not is_warning(note)])
     with redirect_stdout(sys.stderr):
         for warning in result.warnings:
             print_text(f"warning: {warning}")
     if failure is not None:
         raise failure
+
+
+def _is_built_in(job: Path) -> bool:
+    """Whether this is a job file whose model runs no program. The simulation explains what is wrong with a file."""
+    if job.suffix not in JOB_SUFFIXES:
+        return False
+    try:
+        return not JobFile.read(job).family.runs_program
+    except (ExplainedError, OSError):
+        return False
+
+
+def _next_step(job: Path, *, is_changed: bool) -> list[str]:
+    if job.suffix == ".py":
+        return [f"To draft a job, run: lepton job new --script {shlex.quote(str(job))} --data PATH"]
+    if job.is_dir():
+        return [f"To draft a job, run: lepton job new --flower {shlex.quote(str(job))}"]
+    if job.suffix not in JOB_SUFFIXES:
+        return []
+    reminder = [f"To keep the settings that you gave as options, write them into {job}."] if is_changed else []
+    return [*reminder, propose_step(job)]
 
 
 def _folder_of(root: Path, environment: str) -> Path | str:

@@ -76,11 +76,12 @@ def _round(job: Job) -> tuple[str, str]:
 
 
 def _result(job: Job) -> tuple[str, object]:
+    title = "final model" if job["state"] == "done" else "latest model"
     if not (boosting := job.get("boosting")):
-        return "final model", job["model"] and f"from round {job['model_round']}"
+        return title, job["model"] and f"from round {job['model_round']}"
     best = boosting["best_round"]
-    if job["model"] and best is not None:
-        return "final model", f"{counted(best, 'boosting round')} of this job"
+    if job["state"] == "done" and job["model"] and best is not None:
+        return title, f"{counted(best, 'boosting round')} of this job"
     return "best round", best
 
 

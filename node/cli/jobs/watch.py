@@ -9,7 +9,6 @@ from rich.table import Table
 from node.api import Member
 from node.api.shapes import Job, Status
 from node.app.jobs.progress import round_count
-from node.app.jobs.selection import why_stopped
 from node.app.text.member_lists import LISTED_MAX, offline_members, some_of
 from node.cli.basics import (
     CommandError,
@@ -19,16 +18,16 @@ from node.cli.basics import (
     print_text,
     progress_lines,
     sanitize,
-    suggest,
     suggested,
 )
 from node.cli.common import call_member
-from node.cli.jobs.boosting import RoundLines, activity, outcome_lines, progress_cells
+from node.cli.jobs.boosting import RoundLines, activity, progress_cells
 from node.cli.jobs.group import JobId
 from node.cli.jobs.metrics import round_line, rounding_note
+from node.cli.jobs.results import result_lines, usage_lines
 from node.cli.jobs.scores import print_scores
 from node.cli.jobs.status import Notices, job_state, local_error, missing_approvals, unused_rows
-from node.learning.spec.job import JobSpec
+from node.cli.verbose import is_verbose
 
 
 def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
@@ -41,7 +40,7 @@ def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
     ended, status = call_member(context.obj, lambda member: (_wait if json else _watch_until_ended)(member, job))
     if json:
         print_json(ended)
-    elif not console.is_terminal:
+    elif is_verbose() and not console.is_terminal:
         # In a pipe, `Live` prints no newline after its last table.
         console.print()
     if len(ended["unused_rounds"]) > 1:
@@ -55,33 +54,13 @@ def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
     if "evaluation" in ended:
         print_scores(ended)
         return
-    lines = outcome_lines(ended, boosting) if (boosting := ended.get("boosting")) else []
-    if reason := why_stopped(ended):
-        lines.append(reason)
-    if any(entry["members"] for entry in ended["figures"]):
-        lines.append(rounding_note(ended))
-    if not boosting and ended["model_round"] is not None:
-        lines.append(f"The result is the model of round {ended['model_round']}.")
-    lines.append(f"Training finished. Model SHA-256: {ended['model']}")
+    lines = [f"Training finished. Model SHA-256: {ended['model']}", *result_lines(ended)]
+    lines += usage_lines(ended, is_remote=bool(context.obj.remote))
     if ended["model_path"] is not None and not context.obj.remote:
         lines.append(f"Saved to {ended['model_path']}")
-        lines.append(f"To use it, run: {_command_for_model(ended)}")
-        lines += _forecast_advice(ended)
-    elif context.obj.remote:
-        lines.append(f"To save it, run: {suggest('model download')} {ended['id'][:16]} --out model.safetensors")
+    if any(entry["members"] for entry in ended["figures"]):
+        lines.append(rounding_note(ended))
     print_text("\n".join(lines))
-
-
-def _command_for_model(job: Job) -> str:
-    if JobSpec.from_json(job["recipe"]).family.owns_loop:
-        return f"{suggest('model export')} {job['id'][:16]} --out model.safetensors"
-    return f"{suggest('model predict')} {job['id'][:16]} --data FILE"
-
-
-def _forecast_advice(job: Job) -> list[str]:
-    if not JobSpec.from_json(job["recipe"]).is_forecast:
-        return []
-    return [f"To compare it with naive forecasts, run: {suggest('model evaluate')} {job['id'][:16]}"]
 
 
 async def _wait(member: Member, job: str) -> tuple[Job, Status]:
@@ -95,7 +74,7 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
     last_line = ""
     notices, rounds = Notices(), RoundLines()
     last_evaluated = -1
-    with Live(console=console, refresh_per_second=4) as live:
+    with Live(console=console, refresh_per_second=4, transient=not is_verbose()) as live:
         async for current, status in member.jobs.watch(job):
             live.update(_progress(current, status))
             # Print these at once, so that a user with a bad column can leave before the first round.
@@ -113,9 +92,9 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
                 lines = [round_line(current, entry) for entry in fresh]
                 line = f"{_state(current)}; training round {current['training_round']} of {current['rounds']}"
             for text in lines:
-                console.print(text, markup=False, highlight=False, soft_wrap=bool(boosting))
+                console.print(text, markup=False, highlight=False, soft_wrap=True)
             if not console.is_terminal and line != last_line:
-                # In a pipe, `Live` prints only its last table.
+                # In a pipe, `Live` prints at most its last table.
                 typer.echo(line, err=True)
                 last_line = line
     return current, status
@@ -123,8 +102,10 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
 
 def _progress(job: Job, status: Status) -> Table:
     worked_on = status["worked_on"] == job["id"]
+    title = sanitize(f"{job['name']}: {_state(job)}")
     table = Table(
-        title=sanitize(f"{job['name']}: {_state(job)}"),
+        title=title,
+        min_width=len(title),
         caption="\n".join(progress_lines(status)) if worked_on else None,
         caption_justify="left",
     )
@@ -133,12 +114,15 @@ def _progress(job: Job, status: Status) -> Table:
     elif boosting := job.get("boosting"):
         cells = progress_cells(job, boosting)
     else:
-        cells = {"round": round_count(job, " of "), "phase": job["phase"] or ""}
+        cells = {"round": round_count(job, " of ")}
         if worked_on and status["loss"] is not None:
-            cells["loss"] = f"{status['loss']:.4f}"
-        cells["cohort"] = _cohort(job)
+            cells["your training loss"] = f"{status['loss']:.4f}"
+        if is_verbose():
+            cells |= {"phase": job["phase"] or "", "cohort": _cohort(job)}
     awaited = some_of(job["awaited"], first={*offline_members(status), *job.get("failing", ())})
-    cells = {"height": str(status["height"]), **cells, "waiting for": awaited}
+    cells["waiting for"] = awaited
+    if is_verbose():
+        cells = {"height": str(status["height"]), **cells}
     for column in cells:
         table.add_column(column)
     table.add_row(*cells.values())

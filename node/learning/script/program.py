@@ -179,11 +179,12 @@ class ScriptProgram:
         if config["round"] > 1 and self._layout.excluded and not site.local:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
         reply, (state, site.local, site.kept) = self._call(request, model)
-        site.warnings = tuple(reply["warnings"])
+        # A dry run reports only the last round's warnings.
+        was_unchanged = is_trial and UNCHANGED in site.warnings
+        own_warnings = []
         # A continued job starts from trained values.
         if site.sums.parameter_warning and site.first_round == 1:
-            site.warnings += (site.sums.parameter_warning,)
-            print(f"lepton: round {config['round']}: {site.sums.parameter_warning}")
+            own_warnings.append(site.sums.parameter_warning)
         own = model.state_dict()
         pending = set(own)
         has_changed = False
@@ -198,9 +199,12 @@ class ScriptProgram:
                 pending.discard(parameter_of(piece))
         if pending:
             raise ScriptError(f"The script did not return {format_names(sorted(pending))}. Draft the job again.")
-        if not has_changed:
-            site.warnings += (UNCHANGED,)
-            print(f"lepton: round {config['round']}: {UNCHANGED}")
+        if was_unchanged or not has_changed:
+            own_warnings.append(UNCHANGED)
+        site.warnings = (*reply["warnings"], *own_warnings)
+        if not is_trial:
+            for warning in own_warnings:
+                print(f"lepton: round {config['round']}: {warning}")
         model.batchnorm_progress = reply["batchnorm_progress"]
         loss: float | None = reply["loss"]
         return loss

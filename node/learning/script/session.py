@@ -77,6 +77,8 @@ class Session:
         self._private = private
         self._warnings: list[str] = []
         """They hold for the rest of the job."""
+        self._is_trial = False
+        """A dry run reports the warnings of its rounds with its result, so they are not also printed."""
         self._has_warned = False
         self._returns = ReturnWatcher(tensors.parameters, self._warn)
         self._has_watched_rows = False
@@ -142,6 +144,7 @@ class Session:
                         # The check repeats the request to see whether the scores are random.
                         self._measurement = None
                 case "train":
+                    self._is_trial = bool(request.get("is_trial"))
                     self._evaluate(request, parts)
                     self._begin(request["round"], request["secret_seeds"], request["first_round"], parts[0])
                     # Training needs the memory.
@@ -150,6 +153,7 @@ class Session:
                         yield request["round"], total_rounds(request["round"])
                     self._end(request, progress)
                 case "probe":
+                    self._is_trial = True
                     yield from self._probe()
                     reply({"kind": "done", "warnings": self._warnings}, [])
                 case "state-dict":
@@ -157,6 +161,7 @@ class Session:
                     self._tensors.load(*parts)
                     reply({"kind": "done"}, [self._tensors.state_dict(with_excluded=bool(parts[1]))])
                 case "finish":
+                    self._is_trial = False
                     _log(_ending_note(facts.get("end_with", "last"), request.get("best_round")))
                     if ends_with_best and self._kept.modules:
                         self._warn(MODULES_OF_LAST_ROUND)
@@ -259,7 +264,8 @@ class Session:
     def _warn(self, warning: str) -> None:
         if warning not in self._warnings:
             self._warnings.append(warning)
-            _log(warning)
+            if not self._is_trial:
+                _log(warning)
 
 
 def _ending_note(end_with: str, best_round: int | None) -> str:

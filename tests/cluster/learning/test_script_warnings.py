@@ -1,6 +1,5 @@
 """`lepton simulate --quiet` shows the warnings about a script, and gives each site its own data cache."""
 
-import json
 import subprocess
 import sys
 
@@ -50,6 +49,37 @@ def test_each_warning_is_printed_once_for_its_site(tmp_path):
     assert [*sites.values()] == [["seeds"], ["idle"]], result.stderr
 
 
+FAULTY = """\
+import copy
+import torch
+import lepton
+
+own = open(lepton.data_path()).read()
+model = torch.nn.Linear(128, 128, bias=False)
+optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
+saved = copy.deepcopy(model.state_dict())
+for epoch in lepton.rounds(model, examples=100, default=2):
+    if own == "reloads":
+        model.load_state_dict(saved)
+        optimizer.zero_grad()
+        model(torch.ones(128)).square().mean().backward()
+        optimizer.step()
+        saved = copy.deepcopy(model.state_dict())
+"""
+
+
+@pytest.mark.parametrize("site", ["reloads", "idle"])
+def test_job_check_prints_a_warning_once(tmp_path, site):
+    (tmp_path / "train.py").write_text(FAULTY)
+    (tmp_path / "site").write_text(site)
+    run(tmp_path, "job", "new", "--script=train.py", "--data=./site")
+
+    result = run(tmp_path, "job", "check", "job.toml", "--data=./site")
+
+    assert result.stderr.count("WARNING") == 1, result.stderr
+    assert "1 warning below" in result.stdout
+
+
 EMBEDDINGS = """\
 import torch
 import lepton
@@ -74,6 +104,8 @@ def test_job_check_warns_if_a_padding_row_would_get_noise(tmp_path, rows, settin
     assert "max_update" not in job.read_text()
     job.write_text(job.read_text().replace('secure = "auto"', f'secure = "auto"\n{setting}'))
 
-    notes = json.loads(run(tmp_path, "job", "check", "job.toml", "--data=./site", "--json").stdout)["notes"]
+    result = run(tmp_path, "job", "check", "job.toml", "--data=./site", "--verbose")
 
-    assert any("exact zeros in 0.weight, as pruning" in note for note in notes) == warns
+    assert ("exact zeros in 0.weight, as pruning" in result.stderr) == warns
+    # 2,564,160 values take 10,016.2 KiB at full width.
+    assert ("(about 3,756.1 KiB at 12 bits each)" in " ".join(result.stdout.replace("│", "").split())) == warns

@@ -46,7 +46,7 @@ async def record_basics(shell: Transcript, family: str) -> None:
     await _propose(shell, family)
     await shell.run("job show JOB", "model show JOB", "model list JOB")
     await _train(shell, family)
-    await shell.run("job show JOB", "job compare JOB JOB", "model list", "model list JOB")
+    await shell.run("job show JOB", "job show JOB --verbose", "job compare JOB JOB", "model list", "model list JOB")
     await shell.run("model show JOB", "model show JOB --json", "model show JOB/9", "job show JOB --json")
     await shell.run("model features JOB --data rows.csv --out features.parquet", "model export JOB --out model.json")
     await shell.run("model export JOB --out model.safetensors")
@@ -64,7 +64,7 @@ async def record_uses(shell: Transcript, family: str) -> None:
     """Run a trained model in every way, and continue its job."""
     if family in ("script", "flower"):
         await _draft(shell, family)
-    await shell.run(f"job check {family}.toml --data rows.csv")
+    await shell.run(f"job check {family}.toml --data rows.csv --verbose")
     await _propose(shell, family)
     await _train(shell, family)
     await shell.run("model predict JOB --data rows.csv", "model evaluate JOB", "model evaluate JOB --data rows.csv")

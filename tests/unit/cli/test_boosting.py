@@ -27,7 +27,8 @@ STATUS = {"height": 3, "loss": None, "worked_on": None, "failing_jobs": {}, "pee
 
 
 def running(rounds):
-    known = LOSSES | {"stage": "boosting", "rounds": rounds, "here": {"auc": 0.875, "round": rounds - rounds % 10}}
+    here = {"auc": 0.875, "auc_error": 0.031, "round": rounds - rounds % 10}
+    known = LOSSES | {"stage": "boosting", "rounds": rounds, "here": here}
     return RUNNING | {"training_round": rounds + 12, "boosting": UNKNOWN | known}
 
 
@@ -52,9 +53,9 @@ def test_watch_prints_a_bounded_number_of_lines_and_an_early_stop_as_success(wat
 
     lines = result.stdout.splitlines()
     assert result.exit_code == 0, result.exception
-    assert lines[1] == "round  22: log loss 0.2500 (training), 0.3125 (validation); your AUC 0.875 (round 20)"
+    assert lines[1] == "round  22: log loss 0.2500 (training), 0.3125 (validation); your AUC 0.875 ± 0.031 (round 20)"
     assert sum(line.startswith("round") for line in lines) == 9
-    assert lines[-3:-1] == [
+    assert lines[-2:] == [
         "Stopped early after round 178 of 400: no lower validation loss for 40 boosting rounds.",
         "The model keeps 138 boosting rounds: log loss 0.2500 (training), 0.3125 (validation).",
     ]
@@ -64,7 +65,7 @@ def test_watch_prints_a_bounded_number_of_lines_and_an_early_stop_as_success(wat
 def test_watch_names_weighted_losses_inherited_rounds_and_the_size_limit(watch):
     boosting = DONE["boosting"] | {"is_weighted": True, "inherited": 60, "rounds": 9, "best_round": 7}
 
-    assert watch([DONE | {"boosting": boosting}]).stdout.splitlines()[-3:-1] == [
+    assert watch([DONE | {"boosting": boosting}]).stdout.splitlines()[-2:] == [
         "Stopped early after round 9 of 400: the model has reached its size limit.",
         "The model keeps 67 boosting rounds, 7 of them from this job: "
         "weighted log loss 0.2500 (training), 0.3125 (validation).",

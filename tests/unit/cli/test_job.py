@@ -12,8 +12,9 @@ from node.api.reviews.questions import job_question
 from node.api.reviews.summary import ChosenData
 from node.app.text.terminal import plain_console
 from node.cli.jobs.protections import suggest_job_data
+from node.cli.jobs.results import usage_lines
 from node.cli.jobs.terms import _status
-from node.cli.jobs.watch import _command_for_model, _forecast_advice, _progress
+from node.cli.jobs.watch import _progress
 from node.cli.main import lepton
 from node.edge.rpc import DaemonUnreachable
 
@@ -115,8 +116,11 @@ def output_of(tmp_path, monkeypatch):
 
 
 def test_a_proposal_says_how_to_approve_it(output_of):
-    assert output_of("propose", "job.toml")[-2:] == [
+    assert output_of("propose", "job.toml") == [
+        "Proposed job 77c277c277c277c2. Training starts once every participant has approved it.",
+        "To review it, run: lepton job show 77c277c277c277c2",
         "To approve it, run: lepton job approve 77c277c277c277c2 --data FILE",
+        "Protections: secure aggregation on, robust aggregation off, differential privacy off.",
         RECEIPT,
     ]
 
@@ -124,20 +128,18 @@ def test_a_proposal_says_how_to_approve_it(output_of):
 @pytest.mark.parametrize(
     ("job", "next_step"),
     [
-        (JOB, "Waiting for: ada, cid."),
+        (JOB, "Waiting for: ada, cid.\nTo follow the job, run: lepton job watch 3f9a"),
         (JOB | {"approved": JOB["participants"]}, "To follow the training, run: lepton job watch 3f9a"),
         (DaemonUnreachable("stopped"), "To follow the training, run: lepton job watch 3f9a"),
     ],
 )
 def test_an_approval_says_what_comes_next(output_of, job, next_step):
-    weights = ["Weights: equal."] if isinstance(job, dict) and "Waiting" not in next_step else []
-
     printed = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
 
     # The job is shown first, even if it has started.
     after_review = next(at for at, line in enumerate(printed) if line.startswith("└")) + 1
     assert "Main risk" in "".join(printed[:after_review])
-    assert printed[after_review:] == [*weights, f"Approved job 3f9a. {next_step}"]
+    assert printed[after_review:] == f"Approved job 3f9a. {next_step}".splitlines()
 
 
 def test_only_a_verbose_approval_prints_its_receipt(output_of):
@@ -154,11 +156,14 @@ def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
     approval = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
 
     assert proposal[-2] == "To start it once 2 have approved, run: lepton job start 77c277c277c277c2"
-    assert approval[-1].endswith("cid. To start with those who approved, bob can run: lepton job start 3f9a")
+    assert approval[-2:] == [
+        "Approved job 3f9a. Waiting for: cid.",
+        "To start with those who approved, bob can run: lepton job start 3f9a",
+    ]
 
 
 def test_a_proposal_and_the_details_of_an_approval_show_the_protections(output_of):
-    proposal = "".join(output_of("propose", "job.toml"))
+    proposal = "".join(output_of("propose", "job.toml", "--verbose"))
     summary = "".join(output_of("approve", "3f9a", "--dataset", "rows"))
     details = "".join(output_of("approve", "3f9a", "--dataset", "rows", "--details"))
 
@@ -255,14 +260,18 @@ def test_an_approval_states_each_note_once(tmp_path, monkeypatch):
 def test_a_finished_job_suggests_a_command_that_its_model_supports(config, command):
     recipe = {"model": {"kind": "program", "source": "pass", "config": config}}
 
-    assert _command_for_model(JOB | {"recipe": recipe}).startswith(f"lepton model {command} 3f9a ")
+    (line,) = usage_lines(JOB | {"recipe": recipe, "model_path": "model"}, is_remote=False)
+
+    assert line.startswith(f"To use it, run: lepton model {command} 3f9a ")
 
 
 def test_only_a_finished_forecast_suggests_the_naive_comparison():
-    (advice,) = _forecast_advice(JOB | {"recipe": {"model": {"kind": "trees"}, "horizon": "24h"}})
+    trees = JOB | {"recipe": {"model": {"kind": "trees"}}, "model_path": "model"}
+
+    _, advice = usage_lines(trees | {"recipe": trees["recipe"] | {"horizon": "24h"}}, is_remote=False)
 
     assert advice.endswith("lepton model evaluate 3f9a")
-    assert _forecast_advice(JOB | {"recipe": {"model": {"kind": "trees"}}}) == []
+    assert len(usage_lines(trees, is_remote=False)) == 1
 
 
 def test_the_progress_table_has_a_loss_only_while_this_member_trains():

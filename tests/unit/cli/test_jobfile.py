@@ -29,7 +29,8 @@ def check(tmp_path, monkeypatch):
 
     def run(settings, recipe=""):
         job.write_text(JOB.format(settings=settings) + recipe)
-        return CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "check", str(job), "--data", str(data)])
+        options = ["--data", str(data), "--verbose"]
+        return CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "check", str(job), *options])
 
     return run
 

@@ -57,15 +57,15 @@ def test_a_curve_goes_from_the_lowest_to_the_highest_value():
 
 
 def test_a_line_for_each_round_has_the_curve_up_to_it():
-    assert round_line(JOB, JOB["figures"][1]) == "round   1: AUC 0.700  ▁█"
+    assert round_line(JOB, JOB["figures"][1]) == "round   1: AUC 0.700 (mean of rounded scores)  ▁█"
     alone = JOB | {"figures": [entry(0, None, here=OWN)]}
-    assert "AUC 0.800 (your data only)" in round_line(alone, alone["figures"][0])
+    assert "AUC 0.800 ± 0.050 (your data only)" in round_line(alone, alone["figures"][0])
 
 
 def test_a_curve_of_overall_values_leaves_out_the_members_own():
     job = JOB | {"figures": [*JOB["figures"][:2], entry(2, None, here=OWN)]}
 
-    assert "AUC 0.800 (your data only)  ▁█ " in round_line(job, job["figures"][2])
+    assert "AUC 0.800 ± 0.050 (your data only)  ▁█ " in round_line(job, job["figures"][2])
 
 
 def test_the_result_is_shown_by_member_and_together_with_counts():

@@ -71,7 +71,7 @@ def test_check_trains_trees_and_counts_boosting_rounds(run, tmp_path):
     job = tmp_path / "job.toml"
     job.write_text(job.read_text().replace("patience = 40", "patience = 3").replace("rate = 0.1", "rate = 0.5"))
 
-    text = run("job check job.toml --data rows.csv --rounds 4").output
+    text = run("job check job.toml --data rows.csv --rounds 4 --verbose").output
     report = json.loads(run("job check job.toml --data rows.csv --json").stdout)
 
     assert "4 of 4" in text
@@ -95,7 +95,7 @@ def test_check_names_the_settings_that_prevent_splits_and_masks(run, tmp_path):
         job.read_text().replace("max_depth =", "gamma = 1e6\nmax_depth =") + "[aggregation]\nsecure = false\n"
     )
 
-    text = run("job check job.toml --data rows.csv --rounds 1").output
+    text = run("job check job.toml --data rows.csv --rounds 1 --verbose").output
 
     assert "try a lower gamma" in text
     assert "because the file has secure = false" in text

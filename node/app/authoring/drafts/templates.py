@@ -7,8 +7,8 @@ HEAD = """\
 # Comments describe your data and are never published.
 # Every participant's data must have all of these columns, but a column may be empty.
 # To catch unit mismatches, give numeric columns a unit and a plausible range: unit = "mg/dl", range = [0, 1000].
-# Test locally: lepton job check {out} --data FILE
-# Then propose: lepton job propose {out}
+# Review it, then test it with: lepton job check {out} --data FILE
+# If you are satisfied, propose it with: lepton job propose {out}
 {options}name = {name}
 purpose = {purpose}    # data granted for a different purpose cannot be used
 rounds = {rounds}

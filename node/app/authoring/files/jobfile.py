@@ -31,6 +31,7 @@ from node.app.authoring.files.script_features import require_selection_metric
 from node.base.config_files import parse_json, read_config
 from node.base.errors import describe_errors
 from node.base.file_limits import OversizedError
+from node.base.limits import MAX_UPDATE_DEFAULT
 from node.base.ml.selection import direction_problem
 from node.base.output_links import require_no_output_link
 from node.base.sandbox.bundle import BundleError
@@ -158,7 +159,7 @@ class JobFile(StrictModel):
         if 0 < listed < (self.minimum or 0):
             raise ValueError(f"`minimum` is {self.minimum}, but `participants` lists only {listed}")
         is_plain = self.aggregation.secure is False and self.privacy is None
-        if is_plain and self.aggregation.update_limit < tables.MAX_UPDATE:
+        if is_plain and self.aggregation.update_limit < MAX_UPDATE_DEFAULT:
             raise ValueError(
                 "a max_update below 4 applies only to secure and private jobs; remove it, or set secure = true"
             )

@@ -12,6 +12,7 @@ from typing import Any, Final, Literal, Self
 
 from pydantic import Field, field_validator, model_validator
 
+from node.base.limits import MAX_UPDATE_DEFAULT
 from node.edge.rpc import shapes
 from node.learning.spec.families import Family, Feature
 from node.learning.spec.fields import StrictModel
@@ -23,8 +24,6 @@ from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 AUTO_PARTICIPANTS_MIN: Final = 4
 """With fewer participants, a secure job could not tolerate a dropout."""
-MAX_UPDATE: Final = 4.0
-"""The default for `max_update`."""
 FULL_WIDTH_VALUES_MAX: Final = 2_500_000
 """10 MB in float32. A secure job with a larger model defaults to narrow updates."""
 TWELVE_BITS_PARTICIPANTS_MAX: Final = 16
@@ -150,12 +149,12 @@ class AggregationTable(StrictModel):
     @property
     def update_limit(self) -> float:
         """`max_update`, or its default."""
-        return self.max_update or MAX_UPDATE
+        return self.max_update or MAX_UPDATE_DEFAULT
 
     @property
     def first_exponent(self) -> int:
         """That of the first round's range. The ledger replaces it in secure and private jobs."""
-        return math.ceil(math.log2(max(self.update_limit, MAX_UPDATE)))
+        return math.ceil(math.log2(max(self.update_limit, MAX_UPDATE_DEFAULT)))
 
     @property
     def declines_masks(self) -> bool:

@@ -1,8 +1,8 @@
 """Describes a tree job in boosting rounds, of which the ledger knows nothing."""
 
-from node.app.daemon.queries.metrics import own_metrics
 from node.edge.rpc import shapes
 from node.engine.training.results import Results
+from node.learning.metrics.errors import own_metrics
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobState, JobView
 

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from contextlib import suppress
 
-from node.app.daemon.queries.metrics import own_metrics
 from node.base.messages import Message
 from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.base.ml.ports import LearnerError
@@ -15,6 +14,7 @@ from node.edge.rpc.evaluation_shapes import JobEvaluation
 from node.engine.training.algorithms.evaluation import read_result
 from node.engine.training.results import Results
 from node.engine.training.short_ids import owns_files
+from node.learning.metrics.errors import own_metrics
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view

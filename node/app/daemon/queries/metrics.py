@@ -1,11 +1,9 @@
 """Reads a job's model metrics: those that members report on the ledger, and this member's detailed ones."""
 
-from typing import Any
-
-from node.base.ml.metrics import Evaluation
 from node.base.types import OrgId
 from node.edge.rpc import shapes
 from node.engine.training.results import Results
+from node.learning.metrics.errors import own_metrics
 from node.learning.spec.job import JobSpec
 from node.learning.spec.pooled_scores import ModelScores
 from node.ledger.contracts.contract import View
@@ -114,12 +112,3 @@ def is_complete(job: JobView, number: int) -> bool:
     if not job.active or number < job.training_round - 1:
         return True
     return job.phase is not Phase.COMMITTING
-
-
-def own_metrics(evaluation: Evaluation) -> dict[str, Any]:
-    """An evaluation as JSON."""
-    return evaluation.as_json() | {
-        "rows": evaluation.rows,
-        "headline": evaluation.headline,
-        "auc_error": evaluation.auc_error,
-    }

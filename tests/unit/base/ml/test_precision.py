@@ -35,6 +35,11 @@ def test_a_suitable_max_update_removes_its_note():
     assert ["resolution" in note for note in notes(0.01)] == [False]
 
 
+def test_a_lower_max_update_is_suggested_only_above_the_default():
+    assert "max_update" not in notes(4.0)[-1]
+    assert notes(8.0)[-1].endswith("bring max_update = 8 closer to its default of 4.")
+
+
 def test_a_bias_underflows_only_if_its_weight_does_not_learn():
     changes = {"a.weight": 0.1, "a.bias": 1e-9, "b.weight": 1e-9, "b.bias": 1e-9, "c.weight": 0, "c.bias": 1e-9}
     new = np.array(list(changes.values()), np.float32)

@@ -8,6 +8,7 @@ from sklearn.metrics import accuracy_score, f1_score, log_loss, roc_auc_score
 
 from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LearnerError
+from node.learning.metrics.errors import own_metrics, standard_error
 from node.learning.metrics.formulas import evaluate, evaluate_classes, evaluate_numbers
 
 pytestmark = pytest.mark.tier("ci")
@@ -89,3 +90,28 @@ def test_numbers_are_told_from_fifty_on_and_never_below_nothing():
     assert evaluate_numbers(numbers, numbers).told == 50
     assert evaluate_numbers(numbers, -numbers).told == 0
     assert evaluate_numbers(numbers[1:], numbers[1:]).told is None
+
+
+@pytest.mark.parametrize("is_categorical", [False, True])
+@pytest.mark.parametrize("metric", ["auc", "accuracy"])
+def test_a_standard_error_matches_the_spread_of_repeated_samples(metric, is_categorical):
+    generator = np.random.default_rng(0)
+    values, errors = [], []
+    for _ in range(400):
+        labels = (generator.random(300) < 0.1).astype(np.float64)
+        probabilities = 1 / (1 + np.exp(1.5 - generator.normal(labels)))
+        evaluation = evaluate(labels, probabilities)
+        if is_categorical:
+            evaluation = evaluate_classes(labels, np.column_stack([1 - probabilities, probabilities]))
+        values.append(evaluation.value_of(metric))
+        errors.append(standard_error(metric, own_metrics(evaluation), 2 * is_categorical))
+
+    # Hanley and McNeil's approximation is a little conservative for a rare class.
+    assert 0.95 < np.mean(errors) / np.std(values) < 1.2
+
+
+def test_a_perfect_score_and_a_programs_own_metric_have_no_standard_error():
+    perfect = own_metrics(Evaluation(1.0, 1.0, 5, 5))
+    own = own_metrics(Evaluation(0.8, 0.8, 5, 5, metrics={"auc": 0.7}))
+
+    assert [standard_error("auc", scores, 0) for scores in (perfect, own)] == [None, None]

@@ -138,7 +138,7 @@ def test_the_printed_next_step_runs_with_the_hints_of_the_draft(tmp_path):
 
     drafted = CliRunner().invoke(lepton, ["job", "new", str(path), "--label", "y", "--out", str(out), *hints])
 
-    check, approve = (shlex.split(line.partition("with: ")[2]) for line in drafted.stdout.splitlines()[-2:])
+    check, approve = (shlex.split(line.partition("with: ")[2]) for line in drafted.stdout.splitlines()[:2])
     checked = CliRunner().invoke(lepton, check[1:])
     assert check[-4:] == approve[-4:] == hints
     assert not any("missing" in column for column in read_toml(out.read_text())["recipe"]["columns"])

@@ -1,0 +1,98 @@
+"""`lepton job show` answers in its first lines, and never needs more than 15."""
+
+from types import SimpleNamespace
+
+import pytest
+from typer.testing import CliRunner
+
+from node.base.messages import Message
+from node.cli.main import lepton
+from tests.unit.cli.test_job import FakeMember
+from tests.unit.cli.test_jobterms import JOB as PROPOSAL
+from tests.unit.cli.test_metrics import OWN
+
+EVERYONE = ["east", "ital", "west"]
+
+
+def scored(number, auc, members=EVERYONE):
+    pooled = {"means": {"auc": auc}, "examples": {"auc": 100 * len(members)}, "members": members}
+    scores = {"together": None, "members": {}, "pooled_scores": pooled, "here": OWN}
+    return {"training_round": number, "is_complete": True, **scores}
+
+
+TRAINING = PROPOSAL | {
+    **{"id": "3f9a" * 16, "state": "training", "phase": "committing", "training_round": 4, "rounds": 20},
+    **{"proposer": "east", "participants": EVERYONE, "approved": EVERYONE, "minimum": 2, "missing": []},
+    **{"recipe": {"label": "ill"}, "pooled_metrics": ["auc"], "model": "ab" * 32, "model_round": 3},
+    "figures": [scored(0, 0.5), scored(1, 0.6), scored(2, 0.686), scored(3, 0.68)],
+}
+
+
+@pytest.fixture
+def show(tmp_path, monkeypatch):
+    def run(job, *options, org="west"):
+        async def status():
+            return {"org": org, "peers": []}
+
+        async def get(_):
+            return job
+
+        member = FakeMember(job)
+        member.jobs, member.status = SimpleNamespace(get=get), status
+        monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
+        result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "show", "3f9a", *options])
+        assert result.exit_code == 0, result.exception
+        return result.output.splitlines()
+
+    return run
+
+
+def test_a_running_job_shows_its_best_score_who_is_missing_and_the_next_command(show):
+    absence = Message.note("rounds-missed", "ital is offline since round 4.")
+
+    assert show(TRAINING | {"notes": [absence]}) == [
+        "heart (3f9a3f9a3f9a3f9a): training, round 4 of 20.",
+        "The best model so far is that of round 2: AUC 0.686 (weighted mean), from 0.500 before training.",
+        "On your 100 held-out rows: AUC 0.800 ± 0.050 (standard error).",
+        "ital is offline since round 4.",
+        "To follow it, run: lepton job watch 3f9a3f9a3f9a3f9a",
+        "Protections: secure aggregation off, robust aggregation off, differential privacy off.",
+        "For all terms, participants and metrics, add --verbose.",
+    ]
+
+
+def test_scores_of_different_members_are_not_compared(show):
+    lines = show(TRAINING | {"figures": [*TRAINING["figures"], scored(4, 0.661, ["east", "west"])]})
+
+    assert lines[1] == "The best model so far is that of round 4: AUC 0.661 (weighted mean), at 2 of 3 members."
+    assert any(line.startswith("From round 4, the means are without ital") for line in lines)
+
+
+def test_only_a_job_that_is_done_has_a_final_model(show):
+    done = TRAINING | {"state": "done", "reason": "", "training_round": 20, "model_round": 2, "model_path": "model"}
+
+    assert "final model" not in " ".join(show(TRAINING, "--verbose"))
+    assert "final model" in " ".join(show(done, "--verbose"))
+    assert show(done)[1].startswith("The result is the model of round 2: AUC 0.686")
+    assert show(done)[4] == "To use it, run: lepton model predict 3f9a3f9a3f9a3f9a --data FILE"
+
+
+def test_many_notes_and_line_breaks_fit_in_15_lines_with_warnings_first(show):
+    notes = [*(f"column {number}:\nno values" for number in range(30)), Message.warning("late", "a round was lost")]
+
+    lines = show(TRAINING | {"name": "heart\ndone", "notes": notes})
+
+    assert len(lines) == 15
+    assert lines[6] == "WARNING: a round was lost"
+    assert lines[-2] == "... and 24 more notes."
+
+
+def test_a_member_that_must_still_approve_sees_every_term(show):
+    proposed = TRAINING | {"state": "proposed", "approved": ["east"], "figures": [], "model": None}
+
+    assert show(proposed) == show(proposed, "--verbose")
+    assert show(proposed)[1:3] == [
+        "Waiting for approval from ital, west.",
+        "To approve it, run: lepton job approve 3f9a3f9a3f9a3f9a --data FILE",
+    ]
+    assert len(show(proposed, org="east")) == 5
