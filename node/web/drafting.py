@@ -47,12 +47,18 @@ async def next_step(
     """Ask for the label or, once there is one, show the draft."""
     data = await chosen_rows(member, request, upload, stored)
     voters = [entry["org"] for entry in (await member.network.members())["members"] if entry["votes"]]
-    facts = {"source": Path(data).name, "options": options, "voters": voters, "participants": participants or voters}
+    participants = participants or voters
+    facts: dict[str, Any] = {
+        "source": Path(data).name,
+        "options": options,
+        "voters": voters,
+        "participants": participants,
+    }
     error = ""
     if "label" in options:
         try:
             draft = await run_worker(request, "draft", data=data, **options)
-            review = await _review(request, member, draft, participants or voters)
+            review = await _review(request, member, draft, participants)
             return PageData("new_job_review.html", "New job", {**facts, **review})
         except ExplainedError as failure:
             error = without_paths(request, str(failure))
