@@ -137,7 +137,9 @@ def test_found_asks_for_what_is_missing_and_for_the_passphrase_only_at_first(tmp
 def test_previous_release_invites_and_applies(tmp_path, tools, old):
     if why := PREVIOUS.why_unavailable():
         pytest.skip(why)
-    code = {old: {"PYTHONPATH": str(PREVIOUS.extract(tmp_path / "previous", "node"))}}
+    previous = {"PYTHONPATH": str(PREVIOUS.extract(tmp_path / "previous", "node"))}
+    # A new network starts at the latest protocol, so the previous release founds it. Then the founder may upgrade.
+    code = {"north": previous, old: previous}
     site = tools.Site(tmp_path, ["north", "south"])
     write_atomically(tmp_path / "passphrase", b"secret\n", mode=0o600)
 
@@ -148,6 +150,7 @@ def test_previous_release_invites_and_applies(tmp_path, tools, old):
     for org in site.orgs:
         lepton(org, "init", "--org", org, "--passphrase-file", tmp_path / "passphrase")
     lepton("north", "network", "found", "--name", "duo")
+    code = {old: previous}
     try:
         site.launch("north", code.get("north"))
         asyncio.run(site.linked("north"))
@@ -158,7 +161,7 @@ def test_previous_release_invites_and_applies(tmp_path, tools, old):
     finally:
         site.stop()
 
-    assert statuses[old]["version"] == PREVIOUS.version
+    assert [org for org, status in statuses.items() if status["version"] == PREVIOUS.version] == [old]
     tools.assert_clean(site.logs())
 
 
