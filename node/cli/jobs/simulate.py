@@ -15,7 +15,7 @@ from node.app.authoring.files.jobfile import JobFile
 from node.base.errors import ExplainedError
 from node.base.messages import is_warning
 from node.base.read_hints import code_hints
-from node.cli.basics import CommandError, Json, console, error_code, print_json, print_text
+from node.cli.basics import CommandError, Json, console, error_code, print_json, print_text, suggest
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.steps import propose_step
@@ -170,9 +170,9 @@ def _is_built_in(job: Path) -> bool:
 
 def _next_step(job: Path, *, is_changed: bool) -> list[str]:
     if job.suffix == ".py":
-        return [f"To draft a job, run: lepton job new --script {shlex.quote(str(job))} --data PATH"]
+        return [f"To draft a job, run: {suggest('job new')} --script {shlex.quote(str(job))} --data PATH"]
     if job.is_dir():
-        return [f"To draft a job, run: lepton job new --flower {shlex.quote(str(job))}"]
+        return [f"To draft a job, run: {suggest('job new')} --flower {shlex.quote(str(job))}"]
     if job.suffix not in JOB_SUFFIXES:
         return []
     reminder = [f"To keep the settings that you gave as options, write them into {job}."] if is_changed else []

@@ -110,4 +110,4 @@ def test_forecast_options_reach_the_job_file(run, tmp_path):
     recipe = tomllib.loads((tmp_path / "job.toml").read_text())["recipe"]
     assert (recipe["group"], recipe["time"], recipe["horizon"]) == ("shop", "week", 2)
     assert recipe["history"]["known"] == ["price"]
-    assert "the forecast sees rain only as of 2 earlier" in result.output
+    assert "the forecast sees rain only up to the time when it is made" in result.output
