@@ -12,7 +12,7 @@ from node.app.text.units import counted
 from node.app.text.versions import release_numbers
 from node.ledger.protocol import LATEST, RELEASES
 
-SECURITY_RELEASE = "0.7.0"
+SECURITY_RELEASE = "0.8.0"
 """The latest release with security fixes. All releases before 0.4.0 report 0.1.0."""
 PROTOCOL_RELEASE = RELEASES[LATEST]
 """The first release that supports the latest protocol version."""
@@ -65,9 +65,14 @@ def versions(snapshot: Snapshot) -> Iterator[Finding]:
         message = f"peers without the security fixes of {SECURITY_RELEASE}: {_format_versions(vulnerable)}"
         advice = (
             f"ask their operators to install Lepton {SECURITY_RELEASE} or later and restart their daemons, one member "
-            "at a time; until then, their stops and opt-outs can miss replicas and joined data sets, and a quorum of "
-            "the other members can make them run tasks that they never offered"
+            "at a time; until then, their rules can grant data outside their agreements, and a lone founder's keys can "
+            "replace their ledger"
         )
+        if _older_than(vulnerable, "0.7.0"):
+            advice += (
+                ". Before 0.7.0, their stops and opt-outs can miss replicas and joined data sets, and a quorum of the "
+                "other members can make them run tasks that they never offered"
+            )
         if _older_than(vulnerable, "0.6.0"):
             advice += (
                 ". Before 0.6.0, a quorum of the other members can forge their consent and download their data sets"

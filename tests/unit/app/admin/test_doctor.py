@@ -307,7 +307,7 @@ TABLE = {
     "bug": (daemon(failures={"TaskEngine": "IndexError()"}), "daemon", P, "unexpected error in TaskEngine"),
     "data file": (daemon(failing_jobs={"3f9a": "rows.csv is missing"}), "training", P, "job 3f9a: rows.csv is missing"),
     "newer peer": (peers(bob={"software": "0.10.0"}), "versions", N, "bob 0.10.0"),
-    "vulnerable peer": (peers(bob={"software": "0.6.0"}), "versions", W, "security fixes of 0.7.0: bob 0.6.0"),
+    "vulnerable peer": (peers(bob={"software": "0.7.0"}), "versions", W, "security fixes of 0.8.0: bob 0.7.0"),
     "peer left behind": (peers(bob={"software": "0.4.0"}), "protocol", W, "cannot vote or train: bob 0.4.0"),
     "daemon not restarted": (daemon(version="0.1.0"), "versions", W, f"runs 0.1.0, but {__version__} is installed"),
 }
@@ -487,7 +487,7 @@ def test_an_unrecognized_peer_version_counts_as_vulnerable_and_is_not_quoted(sof
     findings = [found for found in examine(peers(bob={"software": software})) if found.area == "versions"]
 
     assert [(found.severity, found.says) for found in findings] == [
-        (W, "peers without the security fixes of 0.7.0: bob (unrecognized version)")
+        (W, "peers without the security fixes of 0.8.0: bob (unrecognized version)")
     ]
 
 
