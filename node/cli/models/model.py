@@ -303,9 +303,9 @@ def features(
     """Convert raw rows to the input of a tree model's XGBoost export.
 
     Rows are read and checked as in `lepton model predict`, and keep their order. Load the result with
-    `pandas.read_parquet`, and pass it to XGBoost or SHAP unchanged. For a relative forecast, first remove the column
-    `base_margin`, and pass it as that argument. For any other model with history features, this writes the inputs of
-    its ONNX export.
+    `pandas.read_parquet`, and pass it to XGBoost or SHAP unchanged. A forecast of a number has extra columns: see
+    docs/time-series.md#export-a-forecast. For any other model with history features, this writes the inputs of its
+    ONNX export.
 
     Example: lepton model features 3f9a --data patients.csv --out features.parquet
     """

@@ -47,7 +47,7 @@ class Rows:
     read_as: tuple[str, ...] = ()
     """The hints that the file was read with. Any further pass over it needs the same."""
     kept: Mask | None = None
-    """Which of the file's rows these are, if some were excluded for a missing label or a weight of 0."""
+    """Which of the file's rows these are, if some were excluded: for a missing label, a weight of 0 or no history."""
     value_labelled: frozenset[str] = frozenset()
     """The columns whose categories are the value labels of an SPSS or Stata file."""
     nonresponses: Mapping[str, Collection[float]] = field(default_factory=dict)
@@ -63,10 +63,12 @@ class Rows:
     """The labels that history features were computed from, with NaN for missing. A `part` doesn't have them."""
     log: "Rows | None" = field(default=None, repr=False)
     """All of the file's rows before any features, if the model forecasts every step. A `part` doesn't have them."""
+    known_labels: Floats | None = None
+    """How many labels of its series each row's forecast can see, if the model forecasts every step."""
 
     @property
     def unlabelled(self) -> int:
-        """The number of the file's rows that were excluded for a missing label or a weight of 0."""
+        """The number of the file's rows that are not `kept`."""
         return 0 if self.kept is None else len(self.kept) - self.count
 
     def select_kept(self, values: np.ndarray[Any, Any]) -> np.ndarray[Any, Any]:
@@ -106,6 +108,7 @@ class Rows:
             read_as=self.read_as,
             persons=None if self.persons is None else self.persons.take(selection),
             timeline=None if self.timeline is None else self.timeline.part(selection),
+            known_labels=None if self.known_labels is None else self.known_labels[selection],
         )
 
 

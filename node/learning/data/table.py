@@ -182,7 +182,24 @@ def collect_rows(
         value_labelled=frozenset(opened.value_labels),
         nonresponses=opened.nonresponses,
     )
-    return with_exclusions(recipe, parsed, kept)
+    parsed = with_exclusions(recipe, parsed, kept)
+    return _with_starts(recipe, path, parsed) if labelled and recipe.naive is not None else parsed
+
+
+def _with_starts(recipe: Recipe, path: Path, rows: Rows) -> Rows:
+    """Exclude the first rows of each series, for which the naive rule has no forecast. They remain history."""
+    assert recipe.anchor is not None
+    has_start = ~rows.is_missing(recipe.anchor.name)
+    if not has_start.any():
+        raise LearnerError(
+            f"{path.name} has no rows to use: no series has a {recipe.label_name} early enough to forecast another "
+            "from. Use a longer log, or check the recipe's `group`."
+        )
+    kept = np.ones(rows.count, np.bool_) if rows.kept is None else rows.kept.copy()
+    kept[kept.copy()] = has_start
+    part = rows.part(np.flatnonzero(has_start))
+    by_row = ("count", "numeric", "codes", "labels", "weights", "timeline", "known_labels")
+    return replace(rows, kept=kept, **{name: getattr(part, name) for name in by_row})
 
 
 def timeline_of(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matching) -> Timeline:

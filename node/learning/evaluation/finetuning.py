@@ -73,7 +73,7 @@ def finetune(
     rows, is_held_out, groups = read_approved(recipe, data, split, read_as)
     notes += [*check_classes(rows, is_strict=False), *code_warnings(recipe, rows)]
     # The first note counts the excluded rows.
-    notes += rows.notes[:1] if rows.unlabelled else ()
+    notes += [note for note in rows.notes[:1] if rows.unlabelled and note.startswith("excluded")]
     is_tuning = Splitter(recipe, rows, data, bytes.fromhex(split.key)).tuning(~is_held_out)
     masks = (~is_held_out, ~is_held_out & ~is_tuning, is_tuning, is_held_out)
     training, fitting, tuning, validation = (rows.part(np.flatnonzero(mask)) for mask in masks)

@@ -49,9 +49,7 @@ def compare_with_naive(
     recipe = model[0].recipe
     if not has_naive_rules(recipe) or rows.labels is None:
         return None
-    values = rows.labels
-    if isinstance(recipe.label, Numeric):
-        values = untransformed(recipe.label, values)
+    values = _in_units(recipe, rows.labels)
     if recipe.horizon is None:
         name, mean = _mean_rule(model, values, scored, training)
         scores = _compare(model, rows.part(scored), {name: np.full(len(scored), mean)})
@@ -72,18 +70,30 @@ def _compare_forecasts(
 ) -> RuleScores | None:
     recipe = model[0].recipe
     assert recipe.history is not None, "a forecast has a step"
-    step, is_number = recipe.history.step, isinstance(recipe.label, Numeric)
+    # The mean of a label with two classes is a probability.
+    step, is_number = recipe.history.step, len(recipe.classes) <= 2
     cycles = [one.spans[0] for one in recipe.derived if (one.source, one.summary) == (recipe.label_name, "lag")]
     candidates = list(candidate_rules(step, cycles, is_number=is_number))
     if recipe.naive is not None:
         candidates.append(recipe.naive)
-    series = Series(times_of(rows), step)
-    best = best_rules(series, candidates, values, lead_of(recipe, rows), scored, is_number=is_number)
+    timeline, lead, positions = times_of(rows), lead_of(recipe, rows), scored
+    if rows.log is not None and rows.label_history is not None and isinstance(lead, np.ndarray):
+        # The rows that are not examples are history too.
+        kept = rows.select_kept(np.arange(rows.log.count))
+        timeline, values, positions = times_of(rows.log), _in_units(recipe, rows.label_history), kept[scored]
+        leads = np.full(rows.log.count, length_of(step))
+        leads[kept] = lead
+        lead = leads
+    best = best_rules(Series(timeline, step), candidates, values, lead, positions, is_number=is_number)
     if not best:
         return None
     scores = _compare(model, rows.part(scored), {_RULES[one.rule.rule]: one.forecasts for one in best}, note)
     spans = {one.rule.rule: _span_text(recipe, one.rule) for one in best}
     return scores and replace(scores, season=spans.get("seasonal", ""), window=spans.get("mean", ""))
+
+
+def _in_units(recipe: Recipe, labels: Floats) -> Floats:
+    return untransformed(recipe.label, labels) if isinstance(recipe.label, Numeric) else labels
 
 
 def _span_text(recipe: Recipe, rule: Rule) -> str:
@@ -121,7 +131,9 @@ def _compare(
     scores = {}
     for name, values in rules.items():
         predicted = values[common]
-        if recipe.classes:
+        if len(recipe.classes) == 2:
+            predicted = np.stack([1 - predicted, predicted], axis=1)
+        elif recipe.classes:
             predicted = np.eye(len(recipe.classes))[predicted.astype(np.int64)]
         scores[name] = _metrics(recipe, replace(outputs, predictions=predicted))
     metric = next((name for name in own if name == recipe.selected_metric), next(iter(own)))

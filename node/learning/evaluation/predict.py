@@ -21,7 +21,7 @@ from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.scoring import evaluate_rows
 from node.learning.evaluation.series.future import read_future
 from node.learning.evaluation.series.future_notes import future_notes, unit_warnings
-from node.learning.evaluation.series.intervals import calibrate_on_latest
+from node.learning.evaluation.series.intervals import KNOWN_LABELS_MIN, calibrate_on_latest
 from node.learning.evaluation.series.periods import history_notes
 from node.learning.evaluation.thresholds import Threshold
 from node.learning.spec.columns import Numeric, Survival
@@ -109,6 +109,10 @@ def interval_columns(
     rows, selected = _read(preprocessing, data, read_as, future=future)
     calibration = calibrate_on_latest(model, rows, level, note)
     bounds = calibration.bounds(preprocessing.recipe, rows.part(selected), np.array(forecasts))
+    if unbounded := np.count_nonzero(np.isnan(bounds[0])):
+        note(
+            f"no interval for {unbounded:,} of {len(selected):,} rows, whose series had under {KNOWN_LABELS_MIN} labels"
+        )
     columns, meanings = {}, {}
     for side, values in zip(("lower", "upper"), bounds, strict=True):
         name = f"{preprocessing.recipe.label_name}_{side}"

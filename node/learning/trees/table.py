@@ -107,7 +107,7 @@ def table_of(recipe: Recipe, training: Rows, held_out: Rows | None = None) -> Ta
         changes = np.concatenate([targets_of(recipe, rows, rows.labels) for _, rows in runs if rows.labels is not None])
         scales = np.concatenate([scales_of(recipe, rows) for _, rows in runs])
         weights = capped(scales, scales[: training.count].mean()) * (1.0 if weights is None else weights)
-        return Table(recipe, training.count, np.nan_to_num(changes), weights, parts, held_out=held_out)
+        return Table(recipe, training.count, changes, weights, parts, held_out=held_out)
     anchors = _joined([anchors_of(recipe, rows) for _, rows in runs])
     if anchors is not None:
         # A row without an anchor has no change to learn from.

@@ -7,7 +7,7 @@ from xml.dom.minidom import parse
 
 import numpy as np
 import pytest
-from sklearn.metrics import r2_score
+from sklearn.metrics import r2_score, roc_auc_score
 from typer.testing import CliRunner
 
 from node.cli.main import lepton
@@ -106,13 +106,40 @@ def test_evaluation_reports_steps_and_coverage_and_draws_the_band():
     assert "80% intervals from the earlier half of these rows covered" in " ".join(run(*options).split())
 
 
-def test_rows_without_history_get_no_interval():
+def test_short_series_get_no_interval():
     write("later.csv", walks(4, 4, 100))
 
     lower = predicted("--interval", 0.9)["y_lower"].reshape(4, 100)
 
-    assert np.isnan(lower[:, :HORIZON]).all()
-    assert not np.isnan(lower[:, HORIZON:]).any()
+    assert np.isnan(lower[:, : HORIZON + 9]).all()
+    assert not np.isnan(lower[:, HORIZON + 9 :]).any()
+
+
+def test_private_forecast_scores_only_rows_that_have_a_start():
+    write("persons.csv", walks(6, 60, 40)[::2])
+    options = "--label y --group sensor --time time --horizon 4 --epsilon 8 --naive last --smallest-unit 1"
+    run("job", "new", "persons.csv", *options.split(), "--out", "private.toml")
+    run("simulate", "private.toml", "--data", "persons.csv", "--sites", 2, "--out", "private.safetensors")
+
+    report = json.loads(run("model", "evaluate", "--model", "private.safetensors", "--data", "persons.csv", "--json"))
+
+    assert 30 * 36 <= report["rows"] == report["naive"]["rows"] <= 30 * 39
+    assert report["metrics"]["r_squared"]["value"] == pytest.approx(report["naive"]["model"]["r_squared"])
+
+
+def test_forecast_of_two_classes_competes_with_their_rolling_mean():
+    values = np.random.default_rng(7).random((10, 100)) < np.linspace(0.1, 0.9, 10)[:, None]
+    write("flags.csv", values.astype(int))
+    options = "--label y --group sensor --time time --horizon 1 --model trees"
+    run("job", "new", "flags.csv", *options.split(), "--out", "flags.toml")
+    run("simulate", "flags.toml", "--data", "flags.csv", "--sites", 2, "--rounds", 3, "--out", "flags.safetensors")
+
+    options = ("--model", "flags.safetensors", "--data", "flags.csv", "--since", 50, "--json")
+    naive = json.loads(run("model", "evaluate", *options))["naive"]
+
+    window = int(naive["window"])
+    means = np.array([values[:, max(0, time - window) : time].mean(axis=1) for time in range(50, 100)]).T
+    assert naive["rules"]["rolling_mean"]["auc"] == pytest.approx(roc_auc_score(values[:, 50:].ravel(), means.ravel()))
 
 
 @pytest.mark.parametrize(

@@ -204,10 +204,12 @@ def test_classifier_is_compared_by_auc(train):
     history = {"step": 1, "features": [{"columns": ["y"], "lags": [2, 20]}]}
     train(rows, label=label, columns=[COUNTER], group=None, horizon=2, history=history)
 
-    rules = report("--since", 100, "--plot", "plot.svg")["naive"]["rules"]
+    naive = report("--since", 100, "--plot", "plot.svg")["naive"]
 
     last = pytest.approx(roc_auc_score(labels[100:], labels[98:-2]))
-    assert rules == {"last_value": {"auc": last}, "seasonal": {"auc": 1}}
+    means = [np.mean(labels[max(0, at - 1 - int(naive["window"])) : at - 1]) for at in range(100, 200)]
+    mean = pytest.approx(roc_auc_score(labels[100:], means))
+    assert naive["rules"] == {"last_value": {"auc": last}, "seasonal": {"auc": 1}, "rolling_mean": {"auc": mean}}
 
 
 @pytest.mark.tier("release")

@@ -78,7 +78,11 @@ def with_history(recipe: Recipe, rows: Rows, labels: Floats | None, steps: Steps
     notes = _notes(recipe, recipe.history.step, rows.timeline, series, labels)
     undeclared = {name: own.capped_at(rows.codes[name]) for name, own in rows.undeclared.items()}
     computed = replace(rows, numeric=numeric, codes=codes, undeclared=undeclared, notes=(*rows.notes, *notes))
-    return replace(computed, label_history=labels, log=None if recipe.last_step is None else rows)
+    if recipe.last_step is None or labels is None:
+        return replace(computed, label_history=labels)
+    return replace(
+        computed, label_history=labels, log=rows, known_labels=series.count(series.observations(labels), lead)
+    )
 
 
 def at_step(recipe: Recipe, rows: Rows, step: int) -> Rows:
@@ -87,7 +91,8 @@ def at_step(recipe: Recipe, rows: Rows, step: int) -> Rows:
     computed = with_history(recipe, rows.log, rows.label_history, step)
     numeric = {name: rows.select_kept(values) for name, values in computed.numeric.items()}
     codes = {name: rows.select_kept(values) for name, values in computed.codes.items()}
-    return replace(rows, numeric=numeric, codes=codes)
+    assert computed.known_labels is not None
+    return replace(rows, numeric=numeric, codes=codes, known_labels=rows.select_kept(computed.known_labels))
 
 
 def lead_of(recipe: Recipe, rows: Rows) -> Lead:

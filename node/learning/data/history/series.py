@@ -135,6 +135,11 @@ class Series:
         summaries[order] = summarize(statistic, values[self._rows], starts[order], ends[order])
         return self._unsorted(summaries)
 
+    def count(self, values: Floats, lead: Lead) -> Floats:
+        """Count the group's values that are at least the lead old."""
+        totals = np.append(0.0, np.cumsum(~np.isnan(values[self._rows])))
+        return self._unsorted(totals[self._ends(self._age_of(lead))] - totals[self._group_starts])
+
     def _nearest(self, values: Floats, lag: _Ticks, age: _Ticks, is_code: bool) -> Floats:
         """The value nearest to `lag` earlier, within an interval of one step that ends by `age` earlier."""
         age_min = np.maximum(lag - self._step / 2, age)

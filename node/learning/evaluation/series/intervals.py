@@ -22,9 +22,12 @@ from node.learning.data.rows import Rows
 from node.learning.data.split import periods
 from node.learning.evaluation.reports import Coverage
 from node.learning.evaluation.series.periods import times_of
+from node.learning.spec.columns import Numeric
 from node.learning.spec.recipe import Recipe
 
 USUAL_LEVEL: Final = 0.9
+KNOWN_LABELS_MIN: Final = 10
+"""With fewer, the scale is too uncertain for an interval."""
 
 
 class TooFewErrors(LearnerError):
@@ -40,9 +43,8 @@ class Calibration:
     upper: tuple[float, ...]
 
     def bounds(self, recipe: Recipe, rows: Rows, forecasts: Floats) -> tuple[Floats, Floats]:
-        """The bounds of these rows' forecasts. They are NaN while nothing is known about a row's group."""
-        steps, scales = steps_of(recipe, rows), scales_of(recipe, rows)
-        scales = np.where(scales > 0, scales, np.nan)
+        """The bounds of these rows' forecasts. They are NaN while a row's series is too short."""
+        steps, scales = steps_of(recipe, rows), _settled_scales(recipe, rows)
         lower = forecasts + scales * np.interp(steps, self.steps, self.lower)
         upper = forecasts + scales * np.interp(steps, self.steps, self.upper)
         return lower, upper
@@ -52,10 +54,12 @@ def require_intervals(recipe: Recipe, level: float) -> None:
     """Raise `LearnerError` unless the model can give intervals of this level."""
     if not 0 < level < 1:
         raise LearnerError(f"--interval must be between 0 and 1, such as 0.9; got {level:g}.")
+    if recipe.horizon is None or not isinstance(recipe.label, Numeric):
+        raise LearnerError("--interval applies only to a forecast of a number. Remove it.")
     if recipe.naive is None:
         raise LearnerError(
-            "--interval needs a forecast of a number whose recipe has `naive`. Draft its job with --horizon, and run "
-            "it under protocol version 7."
+            "--interval needs a forecast that corrects a naive rule. Draft the job again, with --naive if it is "
+            "private, and run it under protocol version 7."
         )
 
 
@@ -92,8 +96,8 @@ def _calibrate(model: Model, rows: Rows, chosen: Indices, actual: Floats, level:
     lower, upper = [], []
     for step in steps:
         part = at_step(recipe, rows, step).part(chosen)
-        scales = scales_of(recipe, part)
-        has_scale = scales > 0
+        scales = _settled_scales(recipe, part)
+        has_scale = ~np.isnan(scales)
         rank = math.floor(round((has_scale.sum() + 1) * (1 - level) / 2, 6))
         if rank < 1:
             needed = math.ceil(round(2 / (1 - level), 6)) - 1
@@ -106,6 +110,11 @@ def _calibrate(model: Model, rows: Rows, chosen: Indices, actual: Floats, level:
         lower.append(min(float(errors[rank - 1]), 0.0))
         upper.append(max(float(errors[-rank]), 0.0))
     return Calibration(tuple(steps), tuple(lower), tuple(upper))
+
+
+def _settled_scales(recipe: Recipe, rows: Rows) -> Floats:
+    assert rows.known_labels is not None, "the model forecasts every step"
+    return np.where(rows.known_labels >= KNOWN_LABELS_MIN, scales_of(recipe, rows), np.nan)
 
 
 def _forecasts(model: Model, rows: Rows) -> Floats:

@@ -1,12 +1,14 @@
 """The inputs, targets and weights of a forecast of every step, against their definitions."""
 
 from collections import Counter
+from itertools import compress
 from statistics import fmean
 
 import numpy as np
 import pytest
 from numpy.testing import assert_allclose, assert_array_equal
 
+from node.base.ml.ports import LearnerError
 from node.learning.data.anchors import targets_of
 from node.learning.data.features import weights_of
 from node.learning.data.history.features import at_step
@@ -84,7 +86,9 @@ def test_inputs_and_targets_match_their_definitions(read, rule, seed):
     rows = read(recipe, log)
 
     targets = targets_of(recipe, rows, rows.labels)
-    for row, (group, time, label) in enumerate(log):
+    assert not np.isnan(targets).any()
+    assert rows.unlabelled <= 3 * HORIZON
+    for row, (group, time, label) in enumerate(compress(log, rows.kept)):
         series = {t: value for g, t, value in log if g == group}
         step = int(rows.numeric["y_step"][row])
         start = naive_forecast(rule, series, time, step)
@@ -123,11 +127,16 @@ def test_rows_after_the_last_label_start_from_it(read):
     assert_array_equal(rows.numeric["y_start"][21:], [7] * 4)
 
 
+def test_log_without_any_history_is_refused(read):
+    with pytest.raises(LearnerError, match="no series has a y early enough"):
+        read(recipe_of(RULES[0]), [(group, 1, 5) for group in "abc"])
+
+
 def test_scale_is_a_capped_weight_unless_the_job_is_private(read):
     log = [(f"g{group}", time, time % 2 * (1 if group else 1000)) for group in range(30) for time in range(20)]
     recipe, private = recipe_of(RULES[0]), recipe_of(RULES[0], privacy=PRIVATE)
     rows = read(recipe, log)
-    scales = np.where(np.isnan(rows.numeric["y_start"]), 0, rows.numeric["y_scale"])
+    scales = rows.numeric["y_scale"]
 
     for weights in (weights_of(recipe, rows), table_of(recipe, rows).weights):
         assert_allclose(weights, np.minimum(scales / scales.mean(), 10))
@@ -143,7 +152,7 @@ def test_private_group_cannot_affect_another(read, rule):
     alone, together = read(recipe, log), read(recipe, other + log)
 
     for name, values in alone.numeric.items():
-        assert_array_equal(together.numeric[name][len(other) :], values)
+        assert_array_equal(together.numeric[name][-alone.count :], values)
 
 
 @pytest.mark.parametrize("zone", ["none", "Europe/Berlin"])

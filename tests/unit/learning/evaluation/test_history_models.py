@@ -15,7 +15,7 @@ from node.learning.backends import backend_for, export_model
 from node.learning.backends.scaling import local_scaling
 from node.learning.backends.trees import TreeRows
 from node.learning.data.features import statistics_of
-from node.learning.data.history.features import at_step
+from node.learning.data.history.features import with_history
 from node.learning.data.ranges import outside_model
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
@@ -146,9 +146,10 @@ def test_changing_the_future_keeps_the_predictions_of_every_step(step_models, wr
     log, other = random_log(seed), random_log(seed + 1)
     changed = log | {name: np.where(log["t"] > now, other[name], log[name]) for name in log.keys() - {"g", "t"}}
     added = {name: values[other["t"] > now] for name, values in other.items()}
-    drawn = [read_rows(recipe, write(*logs), labelled=True) for logs in ([log], [changed, added])]
+    files = [read_rows(recipe, write(*logs), labelled=False) for logs in ([log], [changed, added])]
 
-    for pair in (drawn, *([at_step(recipe, rows, step) for rows in drawn] for step in range(1, HORIZON + 1))):
+    for steps in ("drawn", *range(1, HORIZON + 1)):
+        pair = [with_history(recipe, rows.log, rows.label_history, steps) for rows in files]
         before, after = (np.array(backend_for(recipe).predict(model, rows, print))[: len(log["t"])] for rows in pair)
         is_due = log["t"] <= now + pair[0].numeric["y_step"]
         assert after[is_due] == pytest.approx(before[is_due], abs=1e-5)
@@ -174,7 +175,7 @@ def test_onnx_export_gives_the_forecast_of_every_step(step_models, write, kind):
 def test_trees_that_correct_a_rule_report_the_scores_of_their_forecasts(write):
     recipe = JobSpec.from_json(RECIPE | STEP_MODELS["mean"] | {"held_out": True}).recipe
     rows = read_rows(recipe, write(random_log(0)), labelled=True)
-    training, held_out = rows.part(np.arange(150)), rows.part(np.arange(150, 200))
+    training, held_out = rows.part(np.arange(150)), rows.part(np.arange(150, rows.count))
     preprocessing = prepare(recipe, local_scaling(recipe, [training]))
     table = table_of(recipe, training, held_out)
     forest = encode_forest(train_locally(preprocessing, [table]))

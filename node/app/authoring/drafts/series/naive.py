@@ -20,7 +20,7 @@ from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.history import UNIT_MIN, History, Naive, Rule
 from node.learning.spec.spans import Span, length_of, span_of
 
-UNIT_SHARE_MIN: Final = 1e-3
+UNIT_SHARE_MIN: Final = 1e-6
 """Differences below this share of the rule's usual error don't matter, however many digits the label has."""
 
 
@@ -58,9 +58,11 @@ def choose_naive(timeline: Timeline, labels: Floats, step: Span, horizon: Span, 
 
 
 def _smallest_unit(labels: Floats, error: float) -> float:
-    """A power of ten, because it is published."""
-    gaps = np.diff(np.unique(labels))
-    unit = max(gaps.min() if len(gaps) else 1.0, UNIT_SHARE_MIN * error)
-    # The margin absorbs the rounding of decimals, such as 0.3 - 0.2.
-    exponent = math.floor(math.log10(min(max(unit, UNIT_MIN), VALUE_MAX)) + 1e-3)
-    return float(f"1e{exponent}")
+    """The largest power of ten of which all labels are multiples."""
+    largest = min(float(np.abs(labels).max(initial=0)), VALUE_MAX) or 1.0
+    exponent = math.floor(math.log10(max(largest, UNIT_MIN)))
+    while (unit := float(f"1e{exponent}")) > max(UNIT_MIN, 10 * UNIT_SHARE_MIN * error):
+        if np.allclose(labels / unit, np.rint(labels / unit), rtol=1e-12, atol=1e-3):
+            break
+        exponent -= 1
+    return unit

@@ -47,7 +47,9 @@ def draft(tmp_path):
         job = replace(draft_from_rows(table, "y", family=family, series=SeriesOptions(**options)), protocol=protocol)
         file.write_text(job.text(source=table.name, out=file.name, name="Log", purpose="a test", epsilon=epsilon))
         recipe = JobSpec.parse(terms_from_file(file, count=3).recipe).recipe
-        assert read_rows(recipe, table, labelled=True).count == len(columns["y"])
+        rows = read_rows(recipe, table, labelled=True)
+        assert rows.count + rows.unlabelled == len(columns["y"])
+        assert rows.unlabelled == 0 or recipe.naive is not None
         return recipe, file.read_text()
 
     return run
@@ -214,9 +216,10 @@ def test_invalid_options_are_explained(draft, change, message):
     [
         (lambda noise: noise.cumsum().round(2), "last", 0.01),
         (lambda noise: (100 * np.sin(np.arange(len(noise)) * np.pi / 12) + noise).round(), "seasonal", 1),
+        (lambda noise: (1e4 * noise.cumsum()).round(), "last", 1),
         (lambda noise: 20 * (noise > 1) + 10 * (noise > 2), "mean", 10),
     ],
-    ids=["random walk", "daily cycle", "intermittent"],
+    ids=["random walk", "daily cycle", "large counts", "intermittent"],
 )
 def test_rule_and_unit_come_from_the_training_rows(draft, series, rule, unit):
     random = np.random.default_rng(0)
