@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import json
 import random
+from urllib.parse import urljoin
 
 import pytest
 
@@ -41,6 +42,13 @@ def file(name, content):
     return {"name": name, "mimeType": "application/octet-stream", "buffer": content}
 
 
+async def vote(page, button):
+    """Vote, and return to the members. While the newcomer's daemon is starting, a page with a note comes first."""
+    async with page.expect_navigation():
+        await page.get_by_role("button", name=button, exact=True).click()
+    await page.goto(urljoin(page.url, "/members"))
+
+
 @pytest.mark.timeout(900)
 async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path):
     founders = [await visit(org) for org in ("east", "north", "west")]
@@ -58,13 +66,12 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
     await north.page.get_by_text("Admit an organisation by its card").click()
     await north.page.get_by_label("Card file").set_input_files(Folder(network.folder("south")).card)
     await north.look("members")
-    await north.page.get_by_role("button", name="Vote to admit", exact=True).click()
+    await vote(north.page, "Vote to admit")
     await north.page.get_by_text("1 of 3 votes").wait_for()
     for member in (east, west):
         # The page of an open browser says so by itself.
         await member.page.get_by_role("link", name="north asks for your vote").click()
-        await member.page.get_by_role("button", name="Vote in favour").click()
-        await member.page.wait_for_url("**/members")
+        await vote(member.page, "Vote in favour")
     await north.page.get_by_role("row", name="south").get_by_text("member", exact=True).wait_for()
     members = [east, north, await visit("south"), west]
 
