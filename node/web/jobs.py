@@ -24,6 +24,7 @@ from node.base.messages import has_code
 from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 from node.base.sandbox.bundle import files_in, require_reviewable
 from node.edge.rpc import DaemonRefused
+from node.engine.training.missed_rounds import MISSED_CODE
 from node.learning.spec.job import JobSpec
 from node.learning.spec.site_arguments import describe_bounds, listed_values
 from node.web import charts, recipes
@@ -43,8 +44,6 @@ LOCAL_COLUMNS_MAX = 3
 """How many of a program's other metrics the table of models shows. The chart offers all of them."""
 LOG_LINES_MAX = 50
 """How much of the end of its log a job's page shows."""
-_ROUNDS_MISSED = "rounds-missed"
-"""The code of the notes that say why a member missed rounds."""
 
 
 async def job_list(member: Member, request: Request) -> PageData:
@@ -83,7 +82,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "ahead": ahead,
             "score": result_score(job, translate),
             "absences": absences(job, versions, offline_members(status), translate),
-            "absence_notes": [note for note in notes if has_code(note, _ROUNDS_MISSED)],
+            "absence_notes": [note for note in notes if has_code(note, MISSED_CODE)],
             "predicts": predicts,
             "stored": await stored_choices(member, request) if predicts else [],
             "importances": await read_importances(job) if can("jobs.metrics") else None,
@@ -121,7 +120,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             # Logs, errors and notes may quote the member's data.
             "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if can("jobs.logs") else [],
             "trouble": status["trouble"] if is_worked_on and can("jobs.logs") else "",
-            "notes": [note for note in notes if not has_code(note, _ROUNDS_MISSED)],
+            "notes": [note for note in notes if not has_code(note, MISSED_CODE)],
         },
         is_assigned=is_own,
     )
