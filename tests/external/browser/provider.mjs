@@ -2,7 +2,7 @@
 // Any password is accepted, and a login such as "alice+board" is in the group "board".
 import { readFileSync } from "node:fs";
 import { createServer } from "node:https";
-import Provider from "../../build/node_modules/oidc-provider/lib/index.js";
+import Provider from "../../../build/node_modules/oidc-provider/lib/index.js";
 
 const [port, certificate, key, dashboard, secret] = process.argv.slice(2);
 const provider = new Provider(`https://127.0.0.1:${port}`, {
