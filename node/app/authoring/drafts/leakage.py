@@ -97,7 +97,8 @@ def _follow_up_auc(name: str, values: _Array, outcome: _Array) -> float | None:
         return None
     # The label may be 1 for the event or for survival.
     is_late = labels == classes[1]
-    auc = evaluate(is_late.astype(np.float64), times).auc or 0.0
+    # `evaluate` takes probabilities, and only their order matters.
+    auc = evaluate(is_late.astype(np.float64), times / times.max()).auc or 0.0
     if auc < 0.5:
         is_late = ~is_late
         auc = 1 - auc
