@@ -39,11 +39,15 @@ def test_a_terminal_gets_no_styles_from_text_or_progress_bars(text):
 
 
 @pytest.mark.parametrize("text", TEXTS)
-def test_the_label_of_a_progress_bar_is_literal(text, capsys):
+def test_the_label_of_a_progress_bar_is_literal(text, monkeypatch):
+    monkeypatch.setenv("TERM", "xterm")
+    terminal = plain_console(file=io.StringIO(), force_terminal=True, force_interactive=True, width=120)
+    monkeypatch.setattr("node.cli.progress.console", terminal)
+
     with byte_bar(text, quiet=False) as update:
         update(1, 2)
 
-    assert text in capsys.readouterr().out
+    assert text in terminal.file.getvalue()
 
 
 def test_only_one_module_creates_consoles_and_text_columns():
