@@ -174,7 +174,7 @@ def prepare(
         require_no_output_link(file)
     program = _checked_program(root, path, task_file, files, warn)
     task_file = _for_builtin(path, task_file, files, protocol)
-    digests, parts = _store_files(path, task_file, files, stored, protocol)
+    digests, parts = _store_files(path, task_file, files, stored, protocol, warn)
     needs = Amount(task_file.needs.cpu, size_mb(task_file.needs.memory), task_file.needs.gpu)
     items = _items(root, path, task_file, program, parts, is_remote)
     count = items if isinstance(items, int) else len(items)
@@ -247,7 +247,7 @@ def _for_builtin(path: Path, task_file: TaskFile, files: list[Path], protocol: i
 
 
 def _store_files(
-    path: Path, task_file: TaskFile, files: list[Path], stored: NewInputs, protocol: int
+    path: Path, task_file: TaskFile, files: list[Path], stored: NewInputs, protocol: int, warn: Callable[[str], None]
 ) -> tuple[dict[str, str], list[str]]:
     """Split and store the files. Returns the SHA-256 of each by its name, and the names of the per-item ones."""
     if repeated := [name for name, count in Counter(file.name for file in files).items() if count > 1]:
@@ -260,7 +260,7 @@ def _store_files(
                 f"{path}: more than {INPUT_FILES_MAX} files and pieces: use fewer files or larger pieces"
             )
         if task_file.program in ("search", "validate", "train") and protocol < EVERY_STEP_SINCE:
-            files = [_older_job(file, protocol, Path(folder)) if _is_job(file) else file for file in files]
+            files = [_older_job(file, protocol, Path(folder), warn) if _is_job(file) else file for file in files]
         digests = {file.name: stored.keep(_content(file)) for file in files}
     return digests, [part.name for part in parts]
 
@@ -309,7 +309,7 @@ def _is_job(file: Path) -> bool:
     return file.suffix.lower() in (".toml", ".json") and file.name != RESULTS
 
 
-def _older_job(file: Path, protocol: int, folder: Path) -> Path:
+def _older_job(file: Path, protocol: int, folder: Path, warn: Callable[[str], None]) -> Path:
     """The job file, or a copy in `folder` without what the network's members cannot read yet."""
     job = read_job_file(file)
     if protocol < SERIES_SINCE and (newer := [name for name in SERIES_FIELDS if name in job["recipe"]]):
@@ -318,7 +318,9 @@ def _older_job(file: Path, protocol: int, folder: Path) -> Path:
             "lepton network upgrade"
         )
     recipe, _ = without_zones(job["recipe"], protocol)
-    recipe, _ = without_steps(recipe, protocol)
+    recipe, notes = without_steps(recipe, protocol, is_private="privacy" in job)
+    for note in notes:
+        warn(note)
     if recipe == job["recipe"]:
         return file
     copy = folder / "job.json"

@@ -19,7 +19,7 @@ def why_no_steps(recipe: Recipe, protocol: int) -> str:
     )
 
 
-def without_steps(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
+def without_steps(recipe: dict[str, Any], protocol: int, *, is_private: bool) -> tuple[dict[str, Any], tuple[str, ...]]:
     """Before the vote, forecast only a whole horizon ahead, so that an unedited draft can still be proposed."""
     if protocol >= EVERY_STEP_SINCE or "history" not in recipe or "horizon" not in recipe:
         return recipe, ()
@@ -30,11 +30,12 @@ def without_steps(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any]
         features = [_at_horizon(one, history, recipe["horizon"]) for one in history.features]
     except (ValueError, TypeError):
         return recipe, ()  # The validation of the whole recipe says what is wrong.
-    is_relative = history.naive is not None and not recipe.get("privacy")
+    is_relative = history.naive is not None and not is_private
     older = History(step=history.step, known=history.known, features=tuple(features), relative=is_relative)
     note = (
         f"The network has protocol version {protocol}, so every step of the forecast uses only rows that are a whole "
-        "horizon old, and it has no intervals. To avoid that, run `lepton network upgrade` and propose the job again."
+        "horizon old. It ignores `naive`, and has no intervals. To avoid that, run `lepton network upgrade` and "
+        "propose it again."
     )
     return {**recipe, "history": older.model_dump(mode="json")}, (note,)
 

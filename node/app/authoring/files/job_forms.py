@@ -6,7 +6,7 @@ from typing import Any, ClassVar, Final
 
 from node.app.authoring.files import tree_job
 from node.app.authoring.files.about_table import AboutTable
-from node.app.authoring.files.forecast_job import why_no_steps, without_steps
+from node.app.authoring.files.forecast_job import why_no_steps
 from node.learning.script.environment import UNWRAPPED_SETTING, UNWRAPPED_SINCE
 from node.learning.spec.columns import CHECKBOX_SINCE, ZONE_SINCE, zones_of
 from node.learning.spec.families import TREES, Family, family_of
@@ -48,8 +48,7 @@ class JobForm:
         """The file's recipe without the improvements that the network cannot use yet, and notes that say so."""
         recipe, zone_notes = without_zones(recipe, protocol)
         recipe, tuning_notes = without_private_tuning(recipe, protocol)
-        recipe, step_notes = without_steps(recipe, protocol)
-        return recipe, (*zone_notes, *tuning_notes, *step_notes)
+        return recipe, (*zone_notes, *tuning_notes)
 
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
         """Why the recipe needs a later protocol version, if it does."""

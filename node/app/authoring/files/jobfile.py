@@ -22,6 +22,7 @@ from node.app.authoring.files import protection_tables as tables
 from node.app.authoring.files.about_table import AboutTable, KeepUntil
 from node.app.authoring.files.draft_origins import stale_warning
 from node.app.authoring.files.field_errors import explain_fields
+from node.app.authoring.files.forecast_job import without_steps
 from node.app.authoring.files.job_forms import advice_for_unknown, form_of
 from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.job_toml import read_toml
@@ -269,6 +270,8 @@ class JobFile(StrictModel):
     def proposal(self, file: Path, count: int, protocol: int) -> JobProposal:
         """The proposal to a network of `count` members. Raises `JobFileError`, `LearnerError`."""
         recipe, notes = form_of(self.family).for_protocol(self.recipe, protocol)
+        recipe, step_notes = without_steps(recipe, protocol, is_private=self.privacy is not None)
+        notes += step_notes
         terms = self.model_copy(update={"recipe": recipe}).terms(file, count)
         count = len(terms.participants) or count
         with _blaming(file):

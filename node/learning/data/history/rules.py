@@ -37,7 +37,9 @@ def candidate_rules(step: Span, cycles: Iterable[Span], *, is_number: bool) -> I
     yield from (Rule(rule="seasonal", span=season) for season in seasons)
     if is_number:
         windows = [span_of(min(count * length_of(step), COUNTER_RANGE[1]), kind) for count in WINDOW_STEPS]
-        yield from (Rule(rule="mean", span=window) for window in (*windows, *(seasons if kind in SEASONS else ())))
+        if kind in SEASONS:
+            windows += seasons
+        yield from (Rule(rule="mean", span=window) for window in windows)
 
 
 def forecast_by(series: Series, rule: Rule, values: Floats, lead: Lead) -> Floats:

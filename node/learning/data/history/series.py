@@ -20,7 +20,7 @@ STEP_DIGITS: Final = 3
 SEARCHES_CACHED_MAX: Final = 8
 NEAR_MISS_STEPS: Final = 0.05
 NIGHT_S: Final = (22 * HOUR_S, 6 * HOUR_S)
-"""When the part of the day begins in which any country sets its clocks back, and how long it lasts."""
+"""The start and the length of the period in which countries set their clocks back."""
 
 Lead = Span | Floats | None
 """How long before a row's time its forecast is made: one span for all rows, a length for each, or None for 0."""

@@ -11,8 +11,10 @@ from pyarrow import csv
 
 from node.app.authoring.drafts.job import JobDraftError, draft_from_rows, draft_from_schema
 from node.app.authoring.drafts.series import SeriesOptions
+from node.app.authoring.files.forecast_job import without_steps
 from node.app.authoring.files.job_forms import form_of
-from node.app.authoring.files.jobfile import terms_from_file
+from node.app.authoring.files.jobfile import JobFile, read_job_file, terms_from_file
+from node.app.tasks.taskfile import prepare, read_task_file
 from node.learning.data.table import read_rows
 from node.learning.spec.families import TABULAR, TREES
 from node.learning.spec.job import JobSpec
@@ -287,7 +289,7 @@ def test_network_before_protocol_7_gets_a_forecast_at_the_horizon(draft):
     recipe, _ = draft(log(HOURS, 2), **FORECAST | {"horizon": "36h"})
     form, fields = form_of(recipe.family), recipe.model_dump(mode="json")
 
-    older, (note,) = form.for_protocol(fields, 6)
+    older, (note,) = without_steps(fields, 6, is_private=False)
 
     assert "`every_step` needs protocol version 7" in form.why_too_new(recipe, 6)
     assert not form.why_too_new(JobSpec.from_json(older).recipe, 6)
@@ -295,4 +297,30 @@ def test_network_before_protocol_7_gets_a_forecast_at_the_horizon(draft):
     assert older["history"]["features"][0].keys() == {"columns", "last", "lags", "mean"}
     assert older["history"]["features"][0]["lags"] == ["37h", "38h", "2d", "60h", "3d", "7d", "204h", "14d"]
     assert "lepton network upgrade" in note
-    assert form.for_protocol(fields, 7) == (fields, ())
+    assert without_steps(fields, 7, is_private=False) == (fields, ())
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("epsilon", [None, 4.0])
+def test_draft_with_a_rule_can_be_proposed_before_protocol_7(draft, tmp_path, epsilon):
+    draft(log(HOURS[:40], 20), epsilon=epsilon, naive="last", smallest_unit=1, **FORECAST)
+    file = tmp_path / "job.toml"
+
+    proposal = JobFile.read(file, read_job_file(file)).proposal(file, 4, 6)
+
+    history = JobSpec.parse(proposal.terms.recipe).recipe.history
+    assert (history.every_step, history.naive, history.relative) == (False, None, epsilon is None)
+    assert any("It ignores `naive`" in note for note in proposal.notes)
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("protocol", [6, 7])
+def test_task_says_if_it_uses_the_earlier_forecast(draft, tmp_path, protocol):
+    draft(log(HOURS[:100], 2), **FORECAST)
+    task = tmp_path / "task.toml"
+    task.write_text('name = "Fit"\nprogram = "train"\nfiles = ["job.toml", "log.csv"]\nsplit = 1\n')
+    warnings = []
+
+    prepare(tmp_path, task, read_task_file(task), {}, protocol=protocol, warn=warnings.append)
+
+    assert ["It ignores `naive`" in warning for warning in warnings] == [True] * (protocol == 6)
