@@ -3,6 +3,7 @@
 `node/README.md` describes the architecture and the layers of packages.
 """
 
+import gc
 import os
 import sys
 
@@ -17,3 +18,7 @@ sys.meta_path.insert(0, AliasImporter())
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 # Its informational lines would stand unformatted between the daemon's own.
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+# A forked process, such as a data loader's worker, must not collect its parent's garbage: the finalizer of a gRPC
+# channel or server would wait forever for a thread that only the parent has.
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=gc.freeze)

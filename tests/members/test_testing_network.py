@@ -232,3 +232,29 @@ def test_testing_is_imported_on_first_use_and_needs_no_pytest():
     run = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
 
     assert run.stdout.split() == ["False", "ContractBench", "False"]
+
+
+# The worker's garbage includes the network's gRPC objects, because the parent never collects.
+FORK_AFTER_NETWORK = """
+import gc, sys
+import lepton
+from torch.utils.data import DataLoader
+
+def collect(batch):
+    gc.collect()
+    return batch
+
+gc.disable()
+with lepton.testing.Network(sys.argv[1], members=1):
+    pass
+print(list(DataLoader([1, 2], num_workers=1, collate_fn=collect, timeout=60)))
+"""
+
+
+@pytest.mark.real_exec
+def test_data_loader_workers_run_after_a_network_has_stopped(tmp_path):
+    command = [sys.executable, "-c", FORK_AFTER_NETWORK, tmp_path]
+
+    run = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert run.stdout.splitlines()[-1:] == ["[[1], [2]]"], run.stderr
