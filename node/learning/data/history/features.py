@@ -196,10 +196,12 @@ def _notes(recipe: Recipe, step: Span, timeline: Timeline, series: Series, label
         )
     first, second = series.repeats(None if recipe.last_step is None else labels)
     if len(first):
+        may_be_gap = recipe.last_step is not None and series.is_at_night(second).any()
+        exception = ", except at night, when they count as a gap" if may_be_gap else ""
         yield (
             f"{rows_have(len(first))} the same {_keys(recipe, 'and')} as another, such as rows "
-            f"{timeline.numbers[first[0]]} and {timeline.numbers[second[0]]}; lags use their mean. If they belong to "
-            "different series, the job's `group` must tell them apart"
+            f"{timeline.numbers[first[0]]} and {timeline.numbers[second[0]]}; lags use their mean{exception}. If they "
+            "belong to different series, the job's `group` must tell them apart"
         )
     steps = series.usual_steps()
     if steps is not None and not 1 / STEP_RATIO_MAX <= steps <= STEP_RATIO_MAX:

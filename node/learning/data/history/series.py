@@ -76,6 +76,10 @@ class Series:
         is_unclear = self._may_be_second_pass & self._disagrees(values)
         return self._unsorted(self._merged(values, is_code), self._is_new_time & ~is_unclear)
 
+    def is_at_night(self, rows: Indices) -> Mask:
+        """Whether each of these rows may be in an hour that the clock repeats."""
+        return np.isin(rows, self._rows[self._may_be_second_pass])
+
     def steps_after_last(self, values: Floats) -> Floats:
         """Return the number of whole steps since the group's final value, for the rows that are later than that."""
         present = np.flatnonzero(~np.isnan(values[self._rows]))

@@ -170,3 +170,18 @@ def test_no_row_sees_ahead_within_the_repeated_autumn_hour(read, zone, step):
     for name in ("x", "y_last", "y_recent_15min", "y_lag_30min", "y_max_2h"):
         assert not (rows.numeric[name] > rows.labels - step).any()
     assert rows.numeric["y_last"][-1] == rows.labels[-1] - step
+
+
+@pytest.mark.parametrize(
+    ("hour", "last_value", "rule"),
+    [(12, 3, "lags use their mean. "), (2, 1, "lags use their mean, except at night, when they count as a gap. ")],
+)
+def test_note_says_what_lags_take_from_repeated_times(read, hour, last_value, rule):
+    columns = [{"kind": "date", "name": "t", "parts": ["hour"], "zone": "none"}]
+    recipe = recipe_of(step="1h", horizon="1h", columns=columns)
+    times = [f"2024-10-27 {hour + offset:02}:00" for offset in (-1, 0, 0, 1)]
+
+    rows = read(recipe, [("a", time, label) for time, label in zip(times, (1, 2, 4, 9), strict=True)])
+
+    assert rows.numeric["y_last"][-1] == last_value
+    assert [note for note in rows.notes if rule in note]

@@ -6,16 +6,10 @@ from typing import Any, Final
 
 from node.app.authoring.drafts.columns import Input
 from node.app.authoring.drafts.series.log import CYCLE_STEPS, Cadence
-from node.learning.data.dates import DAY_S
+from node.learning.data.history.rules import SEASONS
 from node.learning.spec.history import INPUTS_MAX, NAME_LENGTH_MAX, Features
-from node.learning.spec.spans import Span, SpanKind, kind_of, length_of, span_of
+from node.learning.spec.spans import Span, kind_of, length_of, span_of
 
-SEASONS: Final[dict[SpanKind, dict[int, int]]] = {
-    "seconds": {DAY_S: 2, 7 * DAY_S: 4, 364 * DAY_S: 1},
-    "months": {12: 2},
-    "counter": {},
-}
-"""The length of each season, and how many past ones a forecast looks at. A year of 364 days keeps the weekday."""
 SEASON_STEPS_MAX: Final = 2_016
 """A week of five-minute steps. A forecast uses no longer season, unless it is the shortest."""
 RECENT_STEPS: Final = (1, 2)
@@ -88,8 +82,8 @@ def _windows(cadence: Cadence) -> tuple[Span, ...]:
 
 def _seasons(cadence: Cadence) -> dict[int, int]:
     seasons: dict[int, int] = {}
-    for length, count in SEASONS[kind_of(cadence.step)].items():
-        steps = round(length / length_of(cadence.step))
+    for season, count in SEASONS.get(kind_of(cadence.step), {}).items():
+        steps = round(length_of(season) / length_of(cadence.step))
         if steps > 1 and _fits(steps, cadence) and (steps <= SEASON_STEPS_MAX or not seasons):
             seasons[steps] = count
     return seasons
