@@ -24,7 +24,8 @@ from node.api.network import Vote
 from node.api.oversight.purging import summary
 from node.app.operations.table import OPERATIONS, form_actions
 from node.base.errors import EXPLAINED, describe_errors
-from node.edge.rpc import AWAITS_SECOND, Outcome
+from node.base.messages import Message
+from node.edge.rpc import AWAITS_SECOND, DaemonRefused, Outcome
 from node.web import drafting, scoring
 from node.web.api.calls import CallRefused, Calls, Change, Running
 from node.web.dispatch import Handler, Unconfirmed, digest_of, perform, review_without_paths
@@ -50,12 +51,15 @@ LINES = "[lines]"
 """The suffix of a field that has a list argument's items on separate lines."""
 PAIR = "[="
 """The field `ARGUMENT[=NAME]` adds the item `NAME=VALUE` to a list argument, unless it is empty."""
+EITHER = "_either:"
+"""The radio buttons `_either:ITEM` have the name of the list argument that gets the item as their value."""
 HANDLERS: Mapping[str, Handler] = {
-    "jobs.new": drafting.next_step,
+    "jobs.new": drafting.submit,
     "jobs.propose_draft": drafting.propose,
     "models.predict_here": scoring.predict,
 }
-"""The forms that are not a method of the client. One that returns a page gets its submitted `fields` there."""
+"""The forms that are not a method of the client. They may return a page or a redirect."""
+JOB_PROPOSALS = ("jobs.propose", "jobs.propose_draft", "jobs.continue_from", "jobs.evaluate")
 
 
 class Actions:
@@ -119,10 +123,14 @@ class Actions:
             validated = _validated(action, arguments)
             outcome = await perform(request, action, validated, confirmed_digest, remarks, HANDLERS.get(action))
             if action == "jobs.new":
-                # Keep the upload for the next step.
+                # The draft needs its upload until it is proposed.
                 finished_uploads.clear()
         except Forbidden:
             raise
+        except drafting.NotProposed as refusal:
+            logged["outcome"] = "failed"
+            self._pages.clear_cache()
+            return RedirectResponse(refusal.address, 303)
         except Unconfirmed as unconfirmed:
             logged["outcome"] = "unconfirmed"
             # Keep the uploads for the confirmed submission.
@@ -146,6 +154,9 @@ class Actions:
         except EXPLAINED as error:
             logged["outcome"] = "failed"
             why = without_paths(request, str(error))
+            if isinstance(error, DaemonRefused) and action.endswith(".approve"):
+                # The client has already removed the upload that it added to the vault.
+                remarks = [remark for remark in remarks if not _suggests_removal(remark)]
             facts = {"why": why, "remarks": remarks, "back": back}
             if remedies := controls_for(why, action):
                 # Keep the uploads for the next attempt. It asks again only if the remedies change the question.
@@ -156,8 +167,10 @@ class Actions:
             self._uploads.remove(finished_uploads)
         self._pages.clear_cache()
         logged["outcome"] = "done"
+        if isinstance(outcome, Response):
+            return outcome
         if isinstance(outcome, PageData):
-            return self._pages.render(request, outcome.template, outcome.title, {**outcome.facts, "fields": fields})
+            return self._pages.render(request, outcome.template, outcome.title, outcome.facts)
         if isinstance(outcome, Outcome):
             logged["transaction"] = outcome.id
             remarks += _unread_notes(request, outcome)
@@ -179,14 +192,25 @@ class Actions:
             why = "Your approval is stored. Nothing takes effect until another approver confirms it."
             facts = {"why": why, "remarks": remarks, "back": back}
             return self._pages.render(request, "outcome.html", "Waiting for a second approver", facts)
+        if action in JOB_PROPOSALS:
+            return await self._job_decided(request, outcome.id, remarks, is_approval=False)
+        if action == "jobs.approve":
+            return await self._job_decided(request, arguments["job"], remarks, is_approval=True)
         if remarks:
             return self._pages.render(request, "outcome.html", "Done", {"why": "", "remarks": remarks, "back": back})
         return RedirectResponse(back, 303)
 
+    async def _job_decided(self, request: Request, id_: str, remarks: list[str], *, is_approval: bool) -> Response:
+        job = await request.app.state.member.jobs.get(id_)
+        facts = {"job": job, "is_approval": is_approval, "remarks": remarks}
+        return self._pages.render(request, "job_decided.html", job["name"], facts)
+
     def _arguments(self, fields: list[tuple[str, str]]) -> dict[str, Any]:
         arguments: dict[str, Any] = {}
         for name, value in fields:
-            if name.endswith(LIST):
+            if name.startswith(EITHER):
+                arguments.setdefault(value, []).append(name.removeprefix(EITHER))
+            elif name.endswith(LIST):
                 arguments.setdefault(name.removesuffix(LIST), []).append(value)
             elif name.endswith(LINES):
                 lines = (line.strip() for line in value.splitlines() if line.strip())
@@ -211,6 +235,10 @@ def _unread_notes(request: Request, outcome: Outcome) -> list[str]:
     question: Question | None = getattr(request.state, "confirmed", None)
     read = question.notes if question is not None and question.review is not None else ()
     return [note for note in outcome.notes if note not in read]
+
+
+def _suggests_removal(note: str) -> bool:
+    return any((part.kind, part.name) == ("command", "data remove") for _, part in Message(note).walk())
 
 
 def _deletion_notes(removed: Removed) -> list[str]:

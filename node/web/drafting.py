@@ -1,18 +1,22 @@
 """The pages of a new job: choose the data, choose the label, review the draft, and propose it.
 
-The daemon keeps only the upload between the steps. Each page has the earlier choices in its form, and the last one has
-the job file. So the proposal is as untrusted as one from the HTTP API, and takes the same path.
+Every submission stores its whole form in the `Draft`, and redirects to the draft's page, which shows any error. The
+review is computed from the stored job file, and a job is proposed only as it was reviewed. That file is as untrusted
+as a proposal from the HTTP API, and takes the same path.
 """
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, cast
 
 from starlette.requests import Request
+from starlette.responses import RedirectResponse, Response
 
-from node.api import InvalidArgument, Member, Outcome
+from node.api import InvalidArgument, Member, NotAccepted, Outcome
 from node.api.shapes import Job
-from node.app.authoring.files.jobfile import JobFile, read_job_file
+from node.app.authoring.files.jobfile import JobFile, Warn, read_job_file
 from node.app.jobs.options import options_as_json
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
@@ -21,6 +25,8 @@ from node.base.threads import run_in_thread
 from node.learning.spec.job import JobSpec
 from node.web import recipes
 from node.web.approvals import chosen_rows, stored_choices
+from node.web.dispatch import Unconfirmed
+from node.web.drafts import Draft
 from node.web.i18n import Translations, language_of
 from node.web.pages import PageData
 from node.web.permissions import without_paths
@@ -31,87 +37,185 @@ from node.web.staging import staged_text
 _FILE: Final = "job.toml"
 
 
+class NotProposed(ExplainedError):
+    """A draft was not proposed. The page at `address` says why."""
+
+    def __init__(self, draft: Draft) -> None:
+        super().__init__(draft.error)
+        self.address = draft.address
+
+
 async def first_step(member: Member, request: Request) -> PageData:
     """The page `/jobs/new`."""
     return PageData("new_job.html", "New job", {"stored": await stored_choices(member, request)}, is_live=False)
 
 
-async def next_step(
-    request: Request,
-    member: Member,
-    upload: Path | None = None,
-    stored: str = "",
-    participants: Sequence[str] = (),
-    **options: Any,
-) -> PageData:
-    """Ask for the label or, once there is one, show the draft."""
-    data = await chosen_rows(member, request, upload, stored)
-    voters = [entry["org"] for entry in (await member.network.members())["members"] if entry["votes"]]
-    participants = participants or voters
-    facts: dict[str, Any] = {
-        "source": Path(data).name,
-        "options": options,
-        "voters": voters,
-        "participants": participants,
-    }
-    error = ""
-    if "label" in options:
-        try:
-            draft = await run_worker(request, "draft", data=data, **options)
-            review = await _review(request, member, draft, participants)
-            return PageData("new_job_review.html", "New job", {**facts, **review})
-        except ExplainedError as failure:
-            error = without_paths(request, str(failure))
-    hints = [*options.get("read_as", ()), *header_hints(options.get("accept_header", False))]
-    table = await run_worker(request, "columns", data=data, read_as=hints)
-    facts |= {"names": table["names"], "error": error, "remedies": controls_for(error, "jobs.new")}
-    return PageData("new_job_label.html", "New job", facts)
+async def label_step(member: Member, request: Request) -> PageData:
+    """The page `/jobs/new/TOKEN/label`."""
+    draft = _own_draft(request, request.path_params["token"])
+    return PageData("new_job_label.html", "New job", await _form(member, draft), is_live=False)
 
 
-async def propose(
-    request: Request,
-    member: Member,
-    text: str,
-    participants: Sequence[str],
-    without: Sequence[str] = (),
-    upload: Path | None = None,
-) -> Outcome:
-    """Propose the reviewed job file, without some of its inputs. The form names its `upload` to have it deleted."""
-    document = await run_in_thread(lambda: _document(text, participants))
-    inputs = document["recipe"].get("columns")
-    if without and isinstance(inputs, list):
-        kept = [column for column in inputs if not (isinstance(column, dict) and column.get("name") in without)]
-        if not kept:
-            raise InvalidArgument("A model needs at least one input. Go back, and leave out fewer columns.")
-        document["recipe"]["columns"] = kept
-    return await member.jobs.propose_prepared(document)
-
-
-async def _review(
-    request: Request, member: Member, draft: Mapping[str, Any], participants: Sequence[str]
-) -> dict[str, Any]:
-    protocol = (await member.status())["protocol"]
-    job = await run_in_thread(lambda: _as_proposed(_document(draft["text"], participants), protocol))
-    numeric = [column for column in draft["inputs"] if column["kind"] == "numeric"]
+async def review_step(member: Member, request: Request) -> PageData:
+    """The page `/jobs/new/TOKEN/review`."""
+    draft = _own_draft(request, request.path_params["token"])
+    if not draft.drafted:
+        return await label_step(member, request)
+    facts = await _form(member, draft)
+    numeric = [column for column in draft.drafted["inputs"] if column["kind"] == "numeric"]
     codes = [(column["name"], str(code)) for column in numeric for code in column["missing"]]
+    facts["remedies"] += [Control("real", f"{name}={code}", name, code) for name, code in codes]
+    try:
+        facts |= await _review(request, member, draft)
+    except ExplainedError as error:
+        facts["file_error"] = without_paths(request, str(error))
+    return PageData("new_job_review.html", "New job", facts, is_live=False)
+
+
+async def submit(
+    request: Request, member: Member, draft: str = "", upload: Path | None = None, stored: str = "", **form: Any
+) -> Response:
+    """Begin a draft or change one, and go to its page."""
+    if draft:
+        before = _own_draft(request, draft)
+    else:
+        before = await _begin(request, member, upload, stored, form)
+        form.setdefault("participants", before.participants)
+    changed = await _change(request, member, before, **form)
+    request.app.state.drafts.keep(changed)
+    return RedirectResponse(changed.address, 303)
+
+
+async def propose(request: Request, member: Member, draft: str, **form: Any) -> Outcome:
+    """Propose a draft, unless the form changes what the user has reviewed. Raises `NotProposed`."""
+    reviewed = _own_draft(request, draft)
+    changed = await _change(request, member, reviewed, **form)
+    drafts = request.app.state.drafts
+    drafts.keep(changed)
+    if changed.error:
+        raise NotProposed(changed)
+    try:
+        if (changed.text, set(changed.participants)) != (reviewed.text, set(reviewed.participants)):
+            raise InvalidArgument("Nothing was proposed yet, because you changed the job. Review it, and propose it.")
+        document = await run_in_thread(lambda: _without(_document(changed), changed.without))
+        outcome = await member.jobs.propose_prepared(document)
+    except ExplainedError as error:
+        is_pending = isinstance(error, NotAccepted) and not error.outcome.final
+        if is_pending or isinstance(error, Unconfirmed):
+            raise
+        drafts.keep(replace(changed, error=without_paths(request, str(error))))
+        raise NotProposed(changed) from error
+    drafts.remove(changed.token)
+    request.app.state.uploads.remove([changed.upload])
+    return outcome
+
+
+def _own_draft(request: Request, token: str) -> Draft:
+    draft: Draft = request.app.state.drafts.get(request.state.user, token)
+    return draft
+
+
+async def _begin(request: Request, member: Member, upload: Path | None, stored: str, form: Mapping[str, Any]) -> Draft:
+    data = await chosen_rows(member, request, upload, stored)
+    token = "" if upload is None else request.app.state.uploads.token_of(upload)
+    names = await _column_names(request, data, form)
+    return Draft(request.state.user, Path(data).name, token, stored, names, await _voters(member))
+
+
+async def _change(
+    request: Request,
+    member: Member,
+    draft: Draft,
+    text: str = "",
+    without: Sequence[str] = (),
+    participants: Sequence[str] = (),
+    discard_edits: bool = False,
+    **choices: Any,
+) -> Draft:
+    """The draft with a form's entries. It is drafted again if the choices have changed, or else has an `error`."""
+    draft = replace(draft, choices=choices, error="")
+    if text:
+        # Only the review's form has these.
+        draft = replace(draft, text=text, without=without)
+    try:
+        if not participants:
+            raise InvalidArgument("A job needs at least one participant.")
+        draft = replace(draft, participants=participants)
+        if "label" not in choices or (draft.is_current and not discard_edits):
+            return draft
+        if draft.is_edited and not discard_edits:
+            raise InvalidArgument(
+                "Drafting again would replace your edits of the job file. Discard them, or undo your other choices."
+            )
+        return await _draft_again(request, member, draft)
+    except ExplainedError as error:
+        return replace(draft, error=without_paths(request, str(error)))
+
+
+async def _draft_again(request: Request, member: Member, draft: Draft) -> Draft:
+    upload = request.app.state.uploads.path(draft.upload) if draft.upload else None
+    data = await chosen_rows(member, request, upload, draft.stored)
+    try:
+        drafted = await run_worker(request, "draft", data=data, **draft.choices)
+    except ExplainedError as error:
+        # A format hint may have changed the names.
+        with suppress(ExplainedError):
+            draft = replace(draft, names=await _column_names(request, data, draft.choices))
+        return replace(draft, error=without_paths(request, str(error)))
+    return replace(draft, drafted={**drafted, "choices": draft.choices}, text=drafted["text"], names=drafted["names"])
+
+
+async def _column_names(request: Request, data: str, choices: Mapping[str, Any]) -> list[str]:
+    hints = [*choices.get("read_as", ()), *header_hints(choices.get("accept_header", False))]
+    return list((await run_worker(request, "columns", data=data, read_as=hints))["names"])
+
+
+async def _voters(member: Member) -> list[str]:
+    return [entry["org"] for entry in (await member.network.members())["members"] if entry["votes"]]
+
+
+async def _form(member: Member, draft: Draft) -> dict[str, Any]:
+    return {"draft": draft, "voters": await _voters(member), "remedies": controls_for(draft.error, "jobs.new")}
+
+
+async def _review(request: Request, member: Member, draft: Draft) -> dict[str, Any]:
+    """The summary of the job file. Raises `ExplainedError` if that is invalid."""
+    protocol = (await member.status())["protocol"]
+    warnings: list[str] = []
+    job = await run_in_thread(lambda: _as_proposed(_document(draft), protocol, warnings.append))
+    spec = JobSpec.from_json(job["recipe"])
     return {
-        "remedies": [Control("real", f"{name}={code}", name, code) for name, code in codes],
-        "draft": draft,
-        "names": draft["names"],
         "job": job,
-        "recipe": recipes.summarize(JobSpec.from_json(job["recipe"]), Translations(language_of(request))),
+        "warnings": [without_paths(request, warning) for warning in warnings],
+        "recipe": recipes.summarize(spec, Translations(language_of(request))),
+        "codes": {column.name: getattr(column, "missing", ()) for column in spec.recipe.columns},
         "protections": [(TOPICS[line.topic], line) for line in describe(job)],
     }
 
 
-def _document(text: str, participants: Sequence[str]) -> dict[str, Any]:
-    with staged_text(_FILE, text) as file:
-        return {"participants": list(participants), **read_job_file(file)}
+def _document(draft: Draft) -> dict[str, Any]:
+    with staged_text(_FILE, draft.text) as file:
+        document = {"participants": list(draft.participants), **read_job_file(file)}
+    match document:
+        case {"recipe": {"model": {"file": _}}}:
+            # The review would read that file on the server.
+            raise InvalidArgument("To propose a job with a program's file, use the command line.")
+    return document
 
 
-def _as_proposed(document: Mapping[str, Any], protocol: int) -> Job:
+def _without(document: dict[str, Any], names: Sequence[str]) -> dict[str, Any]:
+    match document:
+        case {"recipe": {"columns": list(inputs)}} if names:
+            kept = [column for column in inputs if not (isinstance(column, dict) and column.get("name") in names)]
+            if not kept:
+                raise InvalidArgument("A model needs at least one input. Leave out fewer columns.")
+            return {**document, "recipe": {**document["recipe"], "columns": kept}}
+    return document
+
+
+def _as_proposed(document: Mapping[str, Any], protocol: int, warn: Warn) -> Job:
     """Those keys of the future job from which its protections follow."""
-    file = JobFile.read(Path(_FILE), document)
+    file = JobFile.read(Path(_FILE), document, warn)
     proposal = file.proposal(Path(_FILE), len(file.participants), protocol)
     terms = proposal.terms
     spec = JobSpec.parse(terms.recipe)

@@ -1,14 +1,15 @@
 """Dashboard translations. In `languages/`, a page's text is looked up by its English, and a message by its code."""
 
 import json
-from collections.abc import Container, Iterable
-from functools import cache
+from collections.abc import Container, Iterable, Sequence
+from functools import cache, partial
 from pathlib import Path
 
 from starlette.requests import Request
 
 from node.app.text.member_lists import some_of
-from node.base.messages import SENTENCE, SEVERITIES, Message, render
+from node.base.messages import SENTENCE, SEVERITIES, Message, Remedy, render
+from node.web.remedies import Control
 
 LANGUAGES = {"en": "English", "zh": "中文"}
 COOKIE = "lepton-language"
@@ -27,15 +28,23 @@ class Translations:
         translated = self._texts.get(text, text)
         return translated.format_map(facts) if facts else translated
 
-    def message(self, text: str) -> str:
-        """Translate a `Message` by its code. Plain text and unknown codes stay in English."""
-        return render(text, self._by_code)
+    def message(self, text: str, controls: Sequence[Control] = ()) -> str:
+        """Translate a `Message` by its code. Plain text and unknown codes stay in English.
 
-    def _by_code(self, part: Message) -> str | None:
+        A command-line option that the page offers as one of its `controls` is replaced by that control's label.
+        """
+        return render(text, partial(self._part, controls))
+
+    def _part(self, controls: Sequence[Control], part: Message) -> str | None:
+        remedy = part.as_remedy() if controls else None
+        for control in controls if remedy else ():
+            if remedy == Remedy(control.argument, control.text):
+                label = self(control.label, column=control.column, value=control.value)
+                return f"“{label.rstrip('.。')}”"
         template = self._texts.get(_template_of(part)) if part.name == SENTENCE else self._templates.get(part.name)
         if template is None or part.kind not in SEVERITIES:
             return None
-        fields = {name: self.message(value) for name, value in part.fields.items()}
+        fields = {name: self.message(value, controls) for name, value in part.fields.items()}
         try:
             return template.format_map(fields)
         except KeyError:

@@ -32,7 +32,7 @@ from node.web.approvals import offered_paths, stored_choices, usable_data_sets
 from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of
 from node.web.importances import read_importances
-from node.web.outcomes import absences, result_score, without_exact_metrics
+from node.web.outcomes import absences, own_score, result_score, without_exact_metrics
 from node.web.pages import PageData
 from node.web.permissions import is_assigned
 from node.web.rounds import TIMED_ROUNDS, Metrics, read_curves, read_proposal_times, read_timings
@@ -81,6 +81,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "org": org,
             "ahead": ahead,
             "score": result_score(job, translate),
+            "own_score": None if job["boosting"] else own_score(job, translate),
             "absences": absences(job, versions, offline_members(status), translate),
             "absence_notes": [note for note in notes if has_code(note, MISSED_CODE)],
             "predicts": predicts,

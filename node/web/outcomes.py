@@ -7,6 +7,7 @@ from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import format_loss
 from node.app.jobs.selection import overall_score
 from node.base.ml.metrics import format_metric
+from node.learning.metrics.errors import standard_error, with_error
 from node.learning.spec.job import JobSpec
 from node.web import charts
 from node.web.i18n import Translations
@@ -18,6 +19,8 @@ class Score:
 
     label: str
     value: str
+    rows: int | None = None
+    """The number of validation rows, if this member knows it."""
 
 
 def without_exact_metrics(job: Job) -> Job:
@@ -45,10 +48,21 @@ def result_score(job: Job, translate: Translations) -> Score | None:
         label = translate("{measure}, all members", measure=measure)
         if 0 < count < total:
             label = translate("{measure}, {count} of {all} members", measure=measure, count=count, all=total)
-        return Score(label, format_metric(score))
-    if entry["here"] and entry["here"]["headline"] is not None:
-        return Score(translate("{measure}, this member", measure=measure), format_metric(entry["here"]["headline"]))
-    return None
+        pooled = entry["pooled_scores"]
+        return Score(label, format_metric(score), pooled["examples"].get(spec.selection.name) if pooled else None)
+    return own_score(job, translate)
+
+
+def own_score(job: Job, translate: Translations) -> Score | None:
+    """The best model's score on this member's rows, with the standard error that `lepton job watch` prints."""
+    here = next((entry["here"] for entry in job["figures"] if entry["training_round"] == job["model_round"]), None)
+    if not job["model_round"] or not here or here["headline"] is None:
+        return None
+    spec = JobSpec.from_json(job["recipe"])
+    classes = len(getattr(spec.recipe.label, "categories", ()))
+    value = with_error(here["headline"], standard_error(spec.selection.name, here, classes))
+    measure = charts.title_of(spec.selection.name, translate)
+    return Score(translate("{measure}, this member", measure=measure), value, here["rows"])
 
 
 def absences(

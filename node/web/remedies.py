@@ -1,4 +1,4 @@
-"""Shows the remedies of a refusal as checkboxes, for a user who has no terminal."""
+"""Shows the remedies of a refusal as form controls, for a user who has no terminal."""
 
 from typing import Final, NamedTuple
 
@@ -27,7 +27,7 @@ CHOICES: Final = {
 
 
 class Control(NamedTuple):
-    """A checkbox that adds `text` to a list argument of the action."""
+    """A checkbox or radio button that adds `text` to a list argument of the action."""
 
     argument: str
     text: str

@@ -1,5 +1,6 @@
 """Predictions for an upload, and for the member's stored data, which only admins may use."""
 
+import re
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -24,6 +25,8 @@ from node.web.staging import StagingDirectory
 
 CSV_BYTES_MAX: Final = 32 << 20
 """Half of what the client accepts in a reply, which leaves room for JSON's escapes."""
+STEM_CHARACTERS_MAX: Final = 50
+"""With four bytes for each, a file name is still short enough."""
 
 
 async def score(
@@ -65,7 +68,7 @@ async def predict(
         model = str((await member.models.file(model)).absolute())
     with ExitStack() as on_failure:
         directory = on_failure.enter_context(closing(StagingDirectory()))
-        out = directory.path / f"predictions-{job['id'][:8]}.csv"
+        out = directory.path / _file_name(data)
         reply = await run_worker(request, "predict", model=model, data=data, out=out, **options)
         token = request.app.state.uploads.keep_result(request.state.user, directory, reply["file"])
         on_failure.pop_all()
@@ -77,6 +80,12 @@ async def download(request: Request) -> Response:
     path = request.app.state.uploads.result(request.state.user, request.path_params["token"])
     request.state.subject = {"file": path.name}
     return FileResponse(path, filename=path.name)
+
+
+def _file_name(data: str) -> str:
+    """Such as `new-predictions.csv` for new.xlsx. It keeps only the letters, digits and underscores of that name."""
+    words = re.findall(r"\w+", Path(data).stem[:STEM_CHARACTERS_MAX])
+    return "-".join([*words, "predictions.csv"])
 
 
 async def _require_runnable(member: Member, job: str) -> None:

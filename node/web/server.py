@@ -42,6 +42,7 @@ from node.web.access_log import AccessLog
 from node.web.actions import Actions
 from node.web.api.calls import Calls
 from node.web.api.endpoints import Api
+from node.web.drafts import Drafts
 from node.web.guard import Guard
 from node.web.pages import Pages, View
 from node.web.sessions import Sessions
@@ -84,6 +85,7 @@ def application(
     app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
     app.state.access_log = access_log
     app.state.uploads = uploads
+    app.state.drafts = Drafts()
     app.state.row_work = asyncio.Lock()
     return Guard(app, login, sessions, access_log, pages.notice)
 
@@ -101,6 +103,8 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         page("/", overview.now, "pages.overview"),
         page("/jobs", jobs.job_list, "pages.jobs"),
         page("/jobs/new", drafting.first_step, "jobs.new"),
+        page("/jobs/new/{token}/label", drafting.label_step, "jobs.new"),
+        page("/jobs/new/{token}/review", drafting.review_step, "jobs.new"),
         page("/jobs/compare", jobs.comparison, "pages.jobs"),
         page("/jobs/{job}", jobs.job_detail, "pages.jobs"),
         page("/jobs/{job}/program", jobs.program_source, "pages.jobs"),

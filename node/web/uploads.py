@@ -109,6 +109,10 @@ class Uploads:
         upload.expiry = self._expiry(token)
         return upload.path
 
+    def token_of(self, path: Path) -> str:
+        """The inverse of `path`. Empty if the file is gone."""
+        return next((token for token, upload in self._pending.items() if upload.path == path), "")
+
     def keep_result(self, user: User, directory: StagingDirectory, name: str) -> str:
         """Take over a directory with one file, which counts as an upload of the user. Raises `UploadFailed`."""
         path = directory.path / name

@@ -17,7 +17,7 @@ from node.base.errors import ExplainedError
 from node.learning.worker.local_state import local_beside
 from node.testing.cluster import Cluster
 from node.web import scoring
-from tests.members.test_web import EVIL, dashboard
+from tests.members.test_web import EVIL, approve_job, dashboard
 from tests.members.test_web_access import signed_in
 from tests.members.test_web_roles import upload
 from tests.tools.sharing import add_rows
@@ -80,11 +80,30 @@ def job_file(tmp_path, **recipe):
 
 
 def job_text(page):
-    return html.unescape(re.search(r'<textarea name="text"[^>]*>(.*?)</textarea>', page, re.S)[1])
+    return html.unescape(re.search(r'<textarea name="text"[^>]*>\n(.*?)</textarea>', page, re.S)[1])
 
 
 def download_link(page):
     return re.search(r'href="(/predictions/[^"]+)"', page)[1]
+
+
+async def submit(user, fields, action="jobs.new"):
+    """Submit a draft's form, and follow the redirect. Returns the fields that name the draft, and its page."""
+    status, headers, page = await user.open(f"/do/{action}", fields)
+    assert status == 303, page
+    status, _, page = await user.open(headers["Location"])
+    assert status == 200, page
+    return {"draft": headers["Location"].split("/")[3], "participants[]": "m1"}, page
+
+
+async def reviewed(user):
+    """The fields of a new draft's review."""
+    form, page = await submit(user, {"upload@": await upload(user, "own.csv", OWN), "label": "ill"})
+    return form | {"label": "ill", "text": job_text(page)}
+
+
+def left_out(page):
+    return re.findall(r'name="without\[\]" value="(\w+)"[^>]* checked', page)
 
 
 async def test_an_analyst_drafts_from_an_upload_and_is_assigned_to_the_proposal(tmp_path):
@@ -92,13 +111,13 @@ async def test_an_analyst_drafts_from_an_upload_and_is_assigned_to_the_proposal(
     async with member_with_rows(tmp_path) as (cluster, _, _, ann), Member(cluster["m1"].folder.root) as client:
         source = {"upload@": await upload(ann, "own.csv", (tmp_path / "own.csv").read_bytes())}
 
-        labels = (await ann.open("/do/jobs.new", source))[2]
-        mistaken = (await ann.open("/do/jobs.new", {**source, "label": "illness"}))[2]
-        private = (await ann.open("/do/jobs.new", {**source, "label": "ill", "epsilon": 4}))[2]
-        trees = (await ann.open("/do/jobs.new", {**source, "label": "ill", "model": "trees"}))[2]
-        review = (await ann.open("/do/jobs.new", {**source, "label": "ill"}))[2]
-        fields = [*source.items(), ("text", job_text(review)), ("participants[]", "m1"), ("without[]", EVIL)]
-        empty = await ann.open("/do/jobs.propose_draft", [*fields[1:], ("without[]", "age")])
+        form, labels = await submit(ann, source)
+        _, mistaken = await submit(ann, {**form, "label": "illness"})
+        _, private = await submit(ann, {**form, "label": "ill", "epsilon": 4})
+        _, trees = await submit(ann, {**form, "label": "ill", "model": "trees"})
+        _, review = await submit(ann, {**form, "label": "ill"})
+        fields = [*form.items(), ("label", "ill"), ("text", job_text(review)), ("without[]", EVIL)]
+        _, empty = await submit(ann, [*fields, ("without[]", "age")], "jobs.propose_draft")
         await ann.open("/do/jobs.propose_draft", fields)
 
         assert '<option value="ill">' in labels
@@ -106,14 +125,83 @@ async def test_an_analyst_drafts_from_an_upload_and_is_assigned_to_the_proposal(
         assert ["ε = 4" in page for page in (private, review)] == [True, False]
         assert "must be public knowledge" in private
         assert "Every sum needs all participants" in trees
-        assert EVIL not in labels + review
+        assert EVIL not in labels + review + empty
         assert job_text(review) == (await client.jobs.draft(tmp_path / "own.csv", label="ill")).text("job.toml")
-        assert (empty[0], "at least one input" in empty[2]) == (422, True)
+        assert "at least one input" in empty
         (summary,) = await client.jobs.list()
         job = await client.jobs.get(summary["id"])
         assert [column["name"] for column in job["recipe"]["columns"]] == ["age"]
         assert (job["state"], Users(cluster["m1"].folder).get("ann").assigned) == ("proposed", (job["id"],))
         assert "the upload has expired" in (await ann.open("/do/jobs.new", source))[2]
+        assert "has been proposed" in (await ann.open("/do/jobs.propose_draft", fields))[2]
+
+
+async def test_drafting_again_keeps_the_ticks_and_replaces_edits_only_if_they_are_discarded(tmp_path):
+    async with member_with_rows(tmp_path) as (_, _, _, ann):
+        form = await reviewed(ann) | {"without[]": "ward", "name": "Second"}
+
+        _, renamed = await submit(ann, form)
+        form |= {"name": "Third", "text": job_text(renamed) + "# mine\n"}
+        _, refused = await submit(ann, form)
+        _, discarded = await submit(ann, form | {"discard_edits": "yes"})
+
+        assert [left_out(page) for page in (renamed, refused, discarded)] == [["ward"]] * 3
+        assert ["<dd>Second</dd>" in page for page in (renamed, refused, discarded)] == [True, True, False]
+        assert (job_text(refused), "would replace your edits" in refused) == (form["text"], True)
+        assert ("<dd>Third</dd>" in discarded, "# mine" in discarded) == (True, False)
+
+
+async def test_an_edited_job_file_outlasts_a_typo_and_is_reviewed_before_it_is_proposed(tmp_path):
+    (tmp_path / "program.py").write_text(PROGRAM)
+    async with member_with_rows(tmp_path) as (cluster, _, _, ann), Member(cluster["m1"].folder.root) as client:
+        form = await reviewed(ann) | {"without[]": "ward"}
+        edited = form["text"].replace("Predict ill", "Edited")
+        program = re.sub(r'(?m)^kind = "logistic"', f'kind = "program"\nfile = "{tmp_path}/program.py"', edited)
+
+        _, typo = await submit(ann, form | {"text": edited + EVIL}, "jobs.propose_draft")
+        _, with_file = await submit(ann, form | {"text": program})
+        _, review = await submit(ann, form | {"text": edited}, "jobs.propose_draft")
+        before = await client.jobs.list()
+        await ann.open("/do/jobs.propose_draft", form | {"text": edited})
+
+        assert (job_text(typo), "job.toml is not valid TOML" in typo, EVIL in typo) == (edited + EVIL, True, False)
+        assert '<input type="hidden" name="without[]" value="ward">' in typo
+        assert "use the command line" in with_file
+        assert ("<dd>Edited</dd>" in review, "Nothing was proposed yet" in review, before) == (True, True, [])
+        assert [job["name"] for job in await client.jobs.list()] == ["Edited"]
+
+
+async def test_each_step_of_a_draft_has_an_address_that_only_its_user_can_open(tmp_path):
+    async with member_with_rows(tmp_path) as (_, _, admin, ann):
+        form = await reviewed(ann)
+        await submit(ann, form | {"without[]": "ward", "text": form["text"] + "# mine\n"})
+        steps = [f"/jobs/new/{form['draft']}/{step}" for step in ("label", "review")]
+
+        labels = (await ann.open(steps[0]))[2]
+        _, review = await submit(ann, {name: value for name, value in form.items() if name != "text"})
+
+        assert '<option value="ill" selected>' in labels
+        assert (left_out(review), "# mine" in review) == (["ward"], True)
+        assert [(await admin.open(step))[0] for step in steps] == [404, 404]
+        assert [(await admin.open(f"/do/jobs.{name}", form))[0] for name in ("new", "propose_draft")] == [422, 422]
+
+
+async def test_proposing_and_approving_say_what_happened_and_who_is_awaited(tmp_path):
+    async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (m1, _, admin):
+        m1.write_keys()
+        await add_rows(cluster, "m1/patients", STORED + "999,secret0,1\n" * 20, tmp_path)
+        form, review = await submit(admin, {"upload@": await upload(admin, "own.csv", OWN), "label": "ill"})
+        fields = [*form.items(), ("participants[]", "m2"), ("label", "ill"), ("text", job_text(review))]
+
+        proposed = (await admin.open("/do/jobs.propose_draft", [*fields, ("without[]", "ward")]))[2]
+        job = re.search(r'href="/jobs/(\w+)">Open the job', proposed)[1]
+        refused = (await approve_job(admin, {"job": job, "data_set": "m1/patients"}))[2]
+        approved = (await approve_job(admin, {"job": job, "data_set": "m1/patients", "_either:age=999": "missing"}))[2]
+
+        assert re.search("<h1>Proposed Predict ill</h1>.*Waiting for: m1, m2</p>", proposed, re.S)
+        assert re.findall(r'type="radio" name="_either:age=999" value="(\w+)"', refused) == ["missing", "real"]
+        assert "--missing" not in refused
+        assert re.search(f'<h1>Approved Predict ill</h1>.*Waiting for: m2</p>.*href="/jobs/{job}"', approved, re.S)
 
 
 async def test_only_an_admin_drafts_from_stored_data_or_predicts_for_it(tmp_path):
@@ -138,7 +226,7 @@ async def test_only_an_admin_drafts_from_stored_data_or_predicts_for_it(tmp_path
         for page in ("/jobs/new", f"/jobs/{job}"):
             assert ['name="stored"' in (await user.open(page))[2] for user in (admin, ann)] == [True, False]
         for stored in ("m1/patients", "data/rows.csv"):
-            assert "secret0" in (await admin.open("/do/jobs.new", {"label": "ill", "stored": stored}))[2]
+            assert "secret0" in (await submit(admin, {"label": "ill", "stored": stored}))[1]
         link = download_link((await admin.open("/do/models.predict_here", {"model": job, "stored": "m1/patients"}))[2])
 
         assert "secret0" in (await admin.open(link))[2]

@@ -27,6 +27,14 @@ _OWN_ROWS = {
     **dict.fromkeys(("read_as", "missing", "real"), Texts),
 }
 """The fields that choose the rows of a draft or a prediction. Both show rows, so stored data is only for admins."""
+_DRAFT = {
+    **dict.fromkeys(("event", "model", "name", "purpose"), Text),
+    **dict.fromkeys(("participants", "without", "read_as", "missing", "real"), Texts),
+    **dict.fromkeys(("accept_header", "discard_edits"), bool),
+    "epsilon": Annotated[float, Field(ge=0.01, le=1000)],
+    "text": str,
+}
+"""The optional fields of a new job's review, which each of its buttons submits."""
 
 ROWS: Final = (
     Operation(
@@ -61,21 +69,13 @@ ROWS: Final = (
         "jobs.new",
         ANALYST,
         "ledger",
-        form=Form(
-            optional={
-                **_OWN_ROWS,
-                **dict.fromkeys(("label", "event", "model", "name", "purpose"), Text),
-                "epsilon": Annotated[float, Field(ge=0.01, le=1000)],
-                "participants": Texts,
-                "accept_header": bool,
-            }
-        ),
+        form=Form(optional={**_OWN_ROWS, **_DRAFT, "draft": Text, "label": Text}),
     ),
     Operation(
         "jobs.propose_draft",
         ANALYST,
         "ledger",
-        form=Form({"text": str, "participants": Texts}, {"without": Texts, "upload": InstanceOf[Path]}),
+        form=Form({"draft": Text, "label": Text}, _DRAFT),
     ),
     Operation(
         "jobs.continue_from",

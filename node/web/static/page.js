@@ -32,7 +32,7 @@ function show() {
 async function send(event) {
   const form = event.target;
   if (form.method !== "post") return;
-  const button = form.querySelector("button");
+  const button = event.submitter ?? form.querySelector("button");
   const files = [...form.querySelectorAll("input[type=file]")].filter((input) => input.files.length);
   setTimeout(() => { button.disabled = true; });
   addKey(form);

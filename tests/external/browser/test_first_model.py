@@ -59,11 +59,31 @@ async def test_a_new_user_goes_from_a_csv_file_to_predictions(practice, open_lin
     await page.get_by_text("Draft again with other choices").click()
     await page.get_by_label("In column cholesterol_mg_dl, 0 is a real value.").wait_for()
     await page.get_by_label("Leave out hospital").check()
+    await page.get_by_label("Job name").fill("Heart risk")
+    await look(user, "new-again")
+    await page.get_by_role("button", name="Draft again").click()
+    await page.get_by_role("definition").get_by_text("Heart risk").wait_for()
+    await page.get_by_text("Edit the job file", exact=True).click()
+    text = await page.locator("[name=text]").input_value()
+    await page.locator("[name=text]").fill(text + "oops")
+    await page.get_by_role("button", name="Propose the job").click()
+    await page.get_by_role("alert").get_by_text("is not valid TOML").wait_for()
+    await look(user, "new-typo")
+    await page.locator("[name=text]").fill(text.replace("Heart risk", "Predict disease"))
+    await page.get_by_role("button", name="Review the edits").click()
+    await page.get_by_role("definition").get_by_text("Predict disease", exact=True).wait_for()
+    review = page.url
+    while page.url == review:
+        await page.go_back()
+    await page.get_by_role("button", name="Draft the job").click()
     await page.get_by_text("On. Participants see only sums of at least 3 updates").wait_for()
+    assert await page.get_by_label("Leave out hospital").is_checked()
     await look(user, "new-review")
     await page.get_by_role("button", name="Propose the job").click()
-    await page.get_by_role("link", name="Continue").click()
-    await page.get_by_role("heading", name="Predict disease").wait_for()
+    await page.get_by_role("heading", name="Proposed Predict disease").wait_for()
+    await look(user, "proposed")
+    await page.get_by_role("link", name="Open the job").click()
+    await page.get_by_role("heading", name="Your decision").wait_for()
     await look(user, "job-proposed")
 
     for member in members.values():
@@ -71,13 +91,15 @@ async def test_a_new_user_goes_from_a_csv_file_to_predictions(practice, open_lin
         await member.page.get_by_role("link", name="cleveland proposed a training job: Predict disease").click()
         await member.page.get_by_role("button", name="Approve with this data").click()
         await member.page.get_by_role("button", name="Approve", exact=True).click()
-        await member.page.get_by_role("heading", name="Done").wait_for()
-        await member.page.get_by_role("link", name="Continue").click()
+        await member.page.get_by_role("heading", name="Approved Predict disease").wait_for()
+        await look(member, "approved")
+        await member.page.get_by_role("link", name="Open the job").click()
         if member is not user:
             await member.page.close()
 
     await page.get_by_role("link", name="Use the model").wait_for(timeout=TRAINED_MS_MAX)
     await page.locator(".plot canvas").first.wait_for()
+    await page.get_by_text("The number after ± is the standard error.").wait_for()
     await look(user, "job-result")
     assert await page.evaluate("document.documentElement.scrollHeight") < 1400
     for tab, heading in (("Models", "Models"), ("Terms", "Recipe")):
@@ -102,6 +124,7 @@ async def test_a_new_user_goes_from_a_csv_file_to_predictions(practice, open_lin
     await look(user, "predictions")
     async with page.expect_download() as downloading:
         await page.get_by_role("link", name="Download predictions").click()
+    assert (await downloading.value).suggested_filename == "new-predictions.csv"
     with (await (await downloading.value).path()).open(encoding="utf-8-sig") as file:
         predicted = list(csv.DictReader(file))
 

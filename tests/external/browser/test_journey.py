@@ -126,7 +126,7 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
         await member.page.get_by_role("button", name="Approve", exact=True).click()
         # The approval's notes have a page of their own, which has no live updates.
         await member.page.get_by_text("this job trains on").wait_for()
-        await member.page.get_by_role("link", name="Continue").click()
+        await member.page.get_by_role("link", name="Open the job").click()
         await member.page.get_by_role("heading", name="Who falls ill").wait_for()
 
     # They watch it; nobody loads a page anew.

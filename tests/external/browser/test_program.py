@@ -59,7 +59,7 @@ async def test_a_program_is_reviewed_approved_with_a_local_file_and_watched(open
         await owner.look("program-proposed")
         await page.get_by_role("button", name="Approve with this data").click()
         await page.get_by_role("button", name="Approve", exact=True).click(timeout=300_000)
-        await page.get_by_role("link", name="Continue").click()
+        await page.get_by_role("link", name="Open the job").click()
 
         await until_ended(cluster, proposed.id)
         await page.get_by_role("link", name="Download model card").wait_for()

@@ -9,6 +9,7 @@ import pyarrow.compute as pc
 
 from node.app.authoring.drafts.columns import Input
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.base.table_formats import STATISTICAL_KINDS
 from node.base.text import unsafe_character
 from node.tables import ReadAs, SuspectedCode, find_missing_codes, plain, typed
@@ -63,9 +64,9 @@ def code_notes(codes: Sequence[SuspectedCode]) -> list[str]:
     """Tell the proposer what the draft treats as missing, and how to undo it."""
     if not codes:
         return []
-    options = shlex.join(word for code in codes for word in ("--real", f"{code.column}={code.value}"))
+    options = Message(" ").join(Message.remedy("real", f"{code.column}={code.value}") for code in codes)
     listed = ", ".join(f"{code.value} in {code.column} ({counted(code.rows, 'row')})" for code in codes)
-    return [f"treated as missing-value codes: {listed}. For any that is a real value, draft again with {options}"]
+    return [f"treated as missing-value codes: {listed}. For any that is a real value, draft again with " + options]
 
 
 def with_date_warnings(inputs: Sequence[Input], table: Any, file_kind: str) -> tuple[list[Input], list[str]]:
