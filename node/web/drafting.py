@@ -22,6 +22,7 @@ from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
 from node.base.read_hints import header_hints
 from node.base.threads import run_in_thread
+from node.learning.spec.columns import Column
 from node.learning.spec.job import JobSpec
 from node.web import recipes
 from node.web.approvals import chosen_rows, stored_choices
@@ -188,9 +189,13 @@ async def _review(request: Request, member: Member, draft: Draft) -> dict[str, A
         "job": job,
         "warnings": [without_paths(request, warning) for warning in warnings],
         "recipe": recipes.summarize(spec, Translations(language_of(request))),
-        "codes": {column.name: getattr(column, "missing", ()) for column in spec.recipe.columns},
+        "codes": {column.name: _missing_codes(column) for column in spec.recipe.columns},
         "protections": [(TOPICS[line.topic], line) for line in describe(job)],
     }
+
+
+def _missing_codes(column: Column) -> list[str]:
+    return [f"{code:.15g}" if isinstance(code, float) else str(code) for code in getattr(column, "missing", ())]
 
 
 def _document(draft: Draft) -> dict[str, Any]:

@@ -31,7 +31,8 @@ def declared(action):
 def handler_parameters(handler):
     """A handler's own parameters, and for its `**options`, those of the functions that it passes them to."""
     passed_to = {
-        drafting.next_step: (row_worker.draft, Jobs.draft),
+        drafting.submit: (drafting._change, row_worker.draft, Jobs.draft),
+        drafting.propose: (drafting._change, row_worker.draft, Jobs.draft),
         scoring.predict: (row_worker.predict, Models.predict),
     }
     found = {}

@@ -160,6 +160,9 @@ async def test_an_edited_job_file_outlasts_a_typo_and_is_reviewed_before_it_is_p
 
         _, typo = await submit(ann, form | {"text": edited + EVIL}, "jobs.propose_draft")
         _, with_file = await submit(ann, form | {"text": program})
+        _, renamed = await submit(
+            ann, form | {"text": edited.replace('name = "age"', 'name = "years"\nmissing = [-9]')}
+        )
         _, review = await submit(ann, form | {"text": edited}, "jobs.propose_draft")
         before = await client.jobs.list()
         await ann.open("/do/jobs.propose_draft", form | {"text": edited})
@@ -167,6 +170,7 @@ async def test_an_edited_job_file_outlasts_a_typo_and_is_reviewed_before_it_is_p
         assert (job_text(typo), "job.toml is not valid TOML" in typo, EVIL in typo) == (edited + EVIL, True, False)
         assert '<input type="hidden" name="without[]" value="ward">' in typo
         assert "use the command line" in with_file
+        assert re.search("years</bdi>.*Treated as missing: -9<.*Not used as inputs.*<bdi>age<", renamed, re.S)
         assert ("<dd>Edited</dd>" in review, "Nothing was proposed yet" in review, before) == (True, True, [])
         assert [job["name"] for job in await client.jobs.list()] == ["Edited"]
 
