@@ -20,6 +20,7 @@ from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
 from node.base.messages import Message, as_note
 from node.base.text import is_text
+from node.cli.ordering import after_result
 
 console = plain_console()
 if not console.is_terminal:
@@ -79,7 +80,8 @@ def suggest_data() -> str:
 
 def print_note(message: str) -> None:
     """Print a note to standard error, so that it does not mix with output that scripts parse."""
-    typer.echo(sanitize(suggested.get()(as_note(message)), keep_newlines=False), err=True)
+    note = sanitize(suggested.get()(as_note(message)), keep_newlines=False)
+    after_result(lambda: typer.echo(note, err=True))
 
 
 def write_out(path: Path, text: str, *, private: bool = False) -> None:

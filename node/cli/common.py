@@ -21,6 +21,7 @@ from node.cli.basics import (
     print_text,
     suggest,
 )
+from node.cli.ordering import stop_holding
 from node.cli.verbose import is_verbose
 from node.edge.rpc import AWAITS_SECOND, PENDING
 
@@ -171,6 +172,7 @@ def require_confirmation(question: Question, *, yes: bool, json: bool) -> None:
     """Show what will be published and ask for confirmation. Raises `CommandError` unless the user confirms."""
     if yes:
         return
+    stop_holding()
     for note in question.notes:
         print_note(note)
     if question.rows:

@@ -9,8 +9,9 @@ from node.api.users import DAYS, DAYS_MAX, Issued, Validity
 from node.app.folder.users import DAY_S
 from node.app.operations.roles import ROLES
 from node.app.text.units import counted
-from node.cli.basics import Json, console, print_json, print_note, print_table, print_text
+from node.cli.basics import Json, console, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member
+from node.cli.ordering import result_first
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -49,13 +50,17 @@ def add(
 
     Example: lepton user add analyst1 --role analyst --token
     """
-    issued = call_member(
-        context.obj,
-        lambda member: member.users.add(
-            name, role, link=link, token=token, days=days, studies=study or (), jobs=job or ()
-        ),
-    )
-    _print_secrets(issued, json=json)
+    with result_first():
+        issued = call_member(
+            context.obj,
+            lambda member: member.users.add(
+                name, role, link=link, token=token, days=days, studies=study or (), jobs=job or ()
+            ),
+        )
+        if not json and (issued.link or issued.token):
+            # On standard error, because scripts read the secret from standard output.
+            typer.echo(sanitize(f"Added {issued.user} as {' and '.join(role)}."), err=True)
+        _print_secrets(issued, json=json)
 
 
 @commands.command("list")

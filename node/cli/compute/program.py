@@ -1,6 +1,8 @@
 """`lepton program`: write, test, review and allow custom training and task programs."""
 
 import difflib
+import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -12,14 +14,27 @@ from node.api.training.files import describe_downloads
 from node.app.consent.lifecycle.environments import unmet_requirements
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
+from node.base.errors import ExplainedError
 from node.base.sandbox.bundle import files_in, is_bundle
 from node.base.sandbox.pins import pins_of
 from node.base.sandbox.requirements import requirements_of
 from node.base.sandbox.sandbox import describe_sandbox
-from node.cli.basics import CommandError, Json, console, print_json, print_table, sanitize, suggest, write_out
+from node.cli.basics import (
+    CommandError,
+    Json,
+    MemberFolder,
+    console,
+    print_json,
+    print_note,
+    print_table,
+    sanitize,
+    suggest,
+    write_out,
+)
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.check import print_trial, trial_as_json, trial_progress
+from node.cli.jobs.protections import suggest_job_data
 from node.learning.program.catalog import builtin_programs, is_builtin
 from node.learning.spec.models import Program
 
@@ -161,6 +176,8 @@ def allow(context: typer.Context, which: ProgramSource) -> None:
     console.print(f"Allowed program {program.digest}")
     if problem := _unmet_requirements(context, program):
         print_notes([problem])
+    # A note, because scripts read the digest from standard output.
+    print_note(_after_allowing(context.obj, which))
 
 
 @commands.command()
@@ -194,6 +211,17 @@ def list_programs(context: typer.Context, json: Json = False) -> None:
         builtin = TASK_PROGRAMS.name_of(path.stem)
         rows.append((path.stem, "allowed by you" if builtin is None else f"allowed by you: built-in {builtin}"))
     print_table("programs", ["program", "status"], rows)
+
+
+def _after_allowing(folder: MemberFolder, which: str) -> str:
+    """The next step, if `which` is a job that waits for approvals."""
+    if re.fullmatch("[0-9a-f]+", which):
+        # The program is already allowed, and the id may be a task's.
+        with suppress(ExplainedError):
+            job = call_member(folder, lambda member: member.jobs.get(which))
+            if job["state"] == "proposed":
+                return f"To approve the job, run: {suggest('job approve')} {which} {suggest_job_data(job)}"
+    return "Any job or task may now run it on this member."
 
 
 def _contents(context: typer.Context, program: Program) -> list[tuple[str, str]]:

@@ -14,6 +14,7 @@ from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print
 from node.cli.common import Comment, call_member, publish
 from node.cli.consent.review import is_interactive
 from node.cli.daemon import print_truncation_hint
+from node.cli.ordering import result_first
 from node.ledger.contracts.agreements import CONDITIONS_CHARACTERS_MAX, SCOPE_SINCE
 
 commands = typer.Typer(
@@ -31,6 +32,7 @@ Salt = Annotated[
 
 
 @commands.command()
+@result_first()
 def draft(
     context: typer.Context,
     title: Annotated[str, typer.Option(help="A short title.")],
@@ -124,6 +126,7 @@ def draft(
 
 
 @commands.command()
+@result_first()
 def sign(
     context: typer.Context,
     agreement: AgreementId,
@@ -168,6 +171,7 @@ def sign(
 
 
 @commands.command()
+@result_first()
 def withdraw(
     context: typer.Context,
     agreement: AgreementId,

@@ -8,6 +8,7 @@ from node.api.approvals import described
 from node.cli.basics import Json, Yes, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, call_member, report
 from node.cli.consent.review import Details, ReviewPrompt
+from node.cli.ordering import result_first
 
 commands = typer.Typer(no_args_is_help=True, help="Confirm or discard what waits for a second approver.")
 
@@ -34,6 +35,7 @@ def list_approvals(context: typer.Context, json: Json = False) -> None:
 
 
 @commands.command()
+@result_first()
 def confirm(
     context: typer.Context,
     approval: ApprovalId,

@@ -29,6 +29,7 @@ from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import ReviewPrompt
 from node.cli.daemon import print_truncation_hint
 from node.cli.jobs.draft_options import ReadAs
+from node.cli.ordering import result_first
 from node.cli.progress import item_bar
 from node.edge.rpc import AWAITS_SECOND
 from node.edge.rpc.linkage_shapes import Linkage
@@ -265,16 +266,20 @@ def _consent(
 ) -> None:
     """Make a proposal, or approve `linkage`. With `wait`, the JSON document is the linkage instead of the outcome."""
     prompt = ReviewPrompt(yes=yes, json=json, details=False)
-    outcome = call_member(member, call, json=json, confirm=prompt)
-    id_ = linkage or outcome.id
-    done = f"{'Proposed' if linkage is None else 'Approved'} linkage {id_[:16]}."
-    if linkage is None and outcome.code == AWAITS_SECOND and not json:
-        print_text(done)
-    if not wait:
-        done += f" To wait for its result, run: {suggest('linkage show')} {id_[:8]} --wait"
-    if not (wait and json):
-        shown = outcome if json else prompt.without_shown(outcome)
-        report(shown, as_json=json, done=done, gives_id=linkage is None)
+    # The wait can last for days, so the review must not follow it.
+    with result_first():
+        outcome = call_member(member, call, json=json, confirm=prompt)
+        id_ = linkage or outcome.id
+        done = f"{'Proposed' if linkage is None else 'Approved'} linkage {id_[:16]}."
+        if linkage is None and outcome.code == AWAITS_SECOND and not json:
+            print_text(done)
+        if wait:
+            done += "\nIts result follows below, once both members have compared their ids."
+        else:
+            done += f" To wait for its result, run: {suggest('linkage show')} {id_[:8]} --wait"
+        if not (wait and json):
+            shown = outcome if json else prompt.without_shown(outcome)
+            report(shown, as_json=json, done=done, gives_id=linkage is None)
     if wait:
         _follow(member, id_, json=json)
 

@@ -9,13 +9,14 @@ import typer
 from node.api import Outcome, Question, Review
 from node.cli.basics import CommandError, console, print_note, print_table
 from node.cli.common import interruptible, require_confirmation
+from node.cli.ordering import after_result, stop_holding
 
 Details = Annotated[bool, typer.Option("--details", help="Print the review's details after its summary.")]
 
 
 @dataclass
 class ReviewPrompt:
-    """The `confirm` callback of one approval. It prints the review even if it doesn't ask."""
+    """The `confirm` callback of one approval. If it doesn't ask, it prints the review after the result."""
 
     yes: bool
     json: bool
@@ -29,9 +30,10 @@ class ReviewPrompt:
             return
         if self.yes and self.json:
             return
-        self._print_summary(question.review)
-        if self.details:
-            self._print_details(question.review)
+        if self.yes:
+            self._print_after_result(question.review)
+        else:
+            self._print_before_question(question.review)
         # Where nobody is asked, a study's routine notes still follow its outcome, as scripts expect.
         is_unread = self.yes and bool(question.rows)
         self._shown.update(question.review.warnings if is_unread else question.notes)
@@ -53,10 +55,23 @@ class ReviewPrompt:
             answer: str = typer.prompt(f"{words} [y/N, d for details]", default="n", show_default=False, err=self.json)
         return answer.strip().lower()
 
-    def _print_summary(self, review: Review) -> None:
-        self._print_rows(review.title, review.summary)
+    def _print_before_question(self, review: Review) -> None:
+        stop_holding()
+        self._print_summary(review)
         for warning in review.warnings:
             print_note(warning)
+        if self.details:
+            self._print_details(review)
+
+    def _print_after_result(self, review: Review) -> None:
+        for warning in review.warnings:
+            print_note(warning)
+        after_result(lambda: self._print_summary(review))
+        if self.details:
+            after_result(lambda: self._print_details(review))
+
+    def _print_summary(self, review: Review) -> None:
+        self._print_rows(review.title, review.summary)
 
     def _print_details(self, review: Review) -> None:
         self._print_rows("Details", review.details)

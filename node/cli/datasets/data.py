@@ -36,6 +36,7 @@ from node.cli.datasets.lineage import print_lineage
 from node.cli.datasets.table import print_validation
 from node.cli.datasets.transfer import show_downloads
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
+from node.cli.ordering import result_first
 from node.cli.progress import byte_bar, row_bar
 from node.edge.vault import OrphanCleanup
 
@@ -43,6 +44,7 @@ Name = Annotated[str, typer.Argument(help="The name of the data set, without its
 StoredName = Annotated[str, typer.Argument(help="The name of the data set, or OWNER/NAME if you have fetched it.")]
 
 
+@result_first()
 def add(
     context: typer.Context,
     name: Annotated[str, typer.Option(help="The data set name. Reusing one of your names adds a new version.")],
@@ -115,7 +117,11 @@ def add(
             return await member.data.add_query(source, query, name, label=label, purpose=purpose, **options)
 
         outcome = call_member(context.obj, add_data, yes=yes, json=json)
-    report(outcome, as_json=json, done=f"Added {name} to your vault and registered it on the ledger.")
+    done = (
+        f"Added {name} to your vault and registered it on the ledger.\n"
+        f"To use it, approve a job, study or linkage with: --dataset {name}"
+    )
+    report(outcome, as_json=json, done=done)
 
 
 def refresh(

@@ -9,8 +9,10 @@ from node.cli.basics import Json, Yes, print_json, print_text
 from node.cli.common import call_member
 from node.cli.datasets.table import derived_summary
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
+from node.cli.ordering import result_first
 
 
+@result_first()
 def join(
     context: typer.Context,
     left: Annotated[str, typer.Argument(help="A data set in your vault: NAME, or OWNER/NAME for a fetched one.")],

@@ -15,6 +15,7 @@ from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.group import JobId
 from node.cli.jobs.protections import print_averaging, print_protections, protections_line, suggest_job_data
 from node.cli.jobs.status import missing_approvals, start_advice
+from node.cli.ordering import result_first
 from node.cli.verbose import is_verbose
 from node.edge.rpc import OperatorError
 from node.ledger.contracts.training import (
@@ -26,6 +27,7 @@ from node.ledger.contracts.training import (
 )
 
 
+@result_first()
 def propose(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The job file (TOML or JSON). Options override its values.")],
@@ -138,6 +140,7 @@ def continue_job(
     )
 
 
+@result_first()
 def approve(
     context: typer.Context,
     job: JobId,

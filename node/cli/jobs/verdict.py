@@ -7,6 +7,7 @@ from node.app.text.units import counted
 from node.base.messages import reads_as_warning
 from node.base.ml.metrics import C_INDEX, format_metric
 from node.cli.jobs.steps import propose_step
+from node.learning.evaluation.reports import NaiveComparison
 from node.learning.metrics.errors import own_metrics, standard_error, with_error
 from node.learning.spec.job import JobSpec
 
@@ -48,10 +49,17 @@ def _score(spec: JobSpec, trial: "Trial") -> str:
     text = f"{subject}: {with_error(value, error)}"
     if trial.without_noise is not None and trial.without_noise.headline is not None:
         text += f", or {format_metric(trial.without_noise.headline)} without noise"
-    if trial.naive is not None and trial.naive.verdict:
+    return with_verdict(text, selection.name, value, error, maximize=selection.maximize, naive=trial.naive)
+
+
+def with_verdict(
+    text: str, metric: str, value: float, error: float | None, *, maximize: bool, naive: NaiveComparison | None
+) -> str:
+    """Complete the sentence `text`, which gives a score, and say whether that score is good."""
+    if naive is not None and naive.verdict:
         return f"{text}. A naive rule does as well or better: see the baselines below."
-    if (chance := _CHANCE.get(selection.name)) is None:
-        return f"{text} ({'higher' if selection.maximize else 'lower'} is better)."
+    if (chance := _CHANCE.get(metric)) is None:
+        return f"{text} ({'higher' if maximize else 'lower'} is better)."
     if value - _MARGIN_ERRORS * (error or 0) > chance:
         return f"{text}. Guessing scores {chance:g}, and a perfect model 1."
     return f"{text}. That is not clearly better than guessing, which scores {chance:g}."

@@ -3,6 +3,7 @@
 import asyncio
 import shlex
 import tempfile
+from collections import defaultdict
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
@@ -99,9 +100,14 @@ def start(
         network.mkdir(parents=True, exist_ok=True)
         with signals.raised():
             placed = asyncio.run(start_network(network.resolve(), parts))
-    print_text("Started these members:")
+    folders_by_data = defaultdict(list)
     for org, path in placed.items():
-        print_text(f"  {network / org}, with {path}")
+        folders_by_data[path].append(str(network / org))
+    first = shlex.quote(str(network / next(iter(placed))))
+    print_text("Started these members:")
+    for path, folders in folders_by_data.items():
+        print_text(f"  {', '.join(folders)}, with {path}")
+    print_text(f"Act as one with --dir. To propose a job, run: lepton --dir {first} job propose FILE")
     print_text(f"To stop them, run: lepton practice stop {shlex.quote(str(network))}")
 
 

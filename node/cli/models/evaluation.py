@@ -14,7 +14,8 @@ from node.cli.basics import Json, print_json, print_note, print_table, print_tex
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.naive import print_naive
-from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
+from node.cli.jobs.verdict import with_verdict
+from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_command, model_source
 from node.learning.evaluation.reports import MODEL_TITLES, NAIVE_METRIC_TITLES, Estimate, ModelComparison, ModelReport
 from node.ledger.contracts.training import ROUNDS_MAX
 
@@ -99,15 +100,18 @@ def evaluate(
             interval=interval,
         ),
     )
+    if not json:
+        print_text(_verdict(report, "row" if data else "validation row"))
+    # Only a model that Lepton has scored by its predictions has these. A script's model cannot predict.
+    if not json and (report.roc or report.naive or report.metric == C_INDEX):
+        print_text(f"If you are satisfied, use it with: {model_command('predict', model, version)} --data FILE")
     for note in report.notes:
         print_note(note)
     if json:
         print_json(asdict(report))
         return
     rows = [(_title(name), _with_error(report.metrics.get(name))) for name in _metric_names(report)]
-    print_table(counted(report.rows, "row" if data else "validation row"), ["metric", "value ± standard error"], rows)
-    if not report.has_enough_rows:
-        print_text(f"There are too few rows to evaluate the model reliably. {_TOO_FEW_ROWS}")
+    print_table("", ["metric", "value ± standard error"], rows)
     print_naive(report.naive)
     if (coverage := report.coverage) is not None:
         print_text(
@@ -176,6 +180,19 @@ def finetune(
         return
     _print_comparison(comparison)
     print_text(f"Saved the fine-tuned model to {path}. {FINE_TUNED_WARNING}")
+
+
+def _verdict(report: ModelReport, noun: str) -> str:
+    """The selection metric, and whether it is good."""
+    score = report.headline
+    text = f"{_title(report.metric)} on {counted(report.rows, noun)}: {_with_error(score)}"
+    if not report.has_enough_rows:
+        return f"{text}. There are too few rows to evaluate the model reliably. {_TOO_FEW_ROWS}"
+    if score is None:
+        return f"{text}."
+    return with_verdict(
+        text, report.metric, score.value, score.standard_error, maximize=report.maximize, naive=report.naive
+    )
 
 
 def _print_comparison(comparison: ModelComparison) -> None:

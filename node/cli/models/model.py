@@ -1,7 +1,6 @@
 """`lepton model`: run, inspect, export and manage trained models."""
 
 import json as jsonlib
-import shlex
 from collections.abc import Mapping
 from dataclasses import asdict
 from pathlib import Path
@@ -33,7 +32,7 @@ from node.cli.jobs.draft_options import Missing, ReadAs, Real
 from node.cli.jobs.metrics import number
 from node.cli.models.card import card
 from node.cli.models.evaluation import FINE_TUNED_WARNING, evaluate, finetune
-from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
+from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_command, model_source
 from node.cli.models.prediction import predict
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import count_heading, describe_privacy
@@ -277,8 +276,7 @@ def export(
     )
     console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)
     if out.suffix.lower() == XGBOOST_SUFFIX:
-        source = version or f"--model {shlex.quote(str(model))}"
-        command = f"{suggest('model features')} {source} --data FILE --out features.parquet"
+        command = f"{model_command('features', model, version)} --data FILE --out features.parquet"
         print_text(f"To convert raw rows to its input, run: {command}")
 
 

@@ -15,12 +15,14 @@ from node.cli.basics import (
     console,
     print_note,
     print_table,
+    print_text,
     sanitize,
     write_out,
 )
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import Missing, ReadAs, Real
-from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
+from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_command, model_source
+from node.cli.ordering import result_first
 
 SHOWN_ROWS = 10
 SHOWN_COLUMNS = 5
@@ -86,6 +88,7 @@ Interval = Annotated[
 ]
 
 
+@result_first()
 def predict(
     context: typer.Context,
     version: VersionArgument = "",
@@ -152,6 +155,8 @@ def predict(
         _write_file(predictions, data, out, read_as or [], keep or [])
     if json is None and out is None:
         _print_preview(predictions)
+    elif out is not None and not future:
+        print_text(f"To score the model on labelled rows, run: {model_command('evaluate', model, version)} --data FILE")
 
 
 def _is_array_file(path: Path) -> bool:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 import typer
 
 from node.api import Member, QueryBlocked, QueryFailed
+from node.app.text.units import counted
 from node.cli.basics import CommandError, console, print_json, print_note, print_text, sanitize, suggest
 from node.cli.common import call_member
 from node.cli.statistics.options import Output, QueryOptions, Source
@@ -41,14 +42,29 @@ def present(context: typer.Context, get: Callable[[Member], Awaitable["StatsResu
     if output.json:
         print_json(result.json)
     else:
+        if lead := _lead(result):
+            print_text(f"{lead}\n")
         print_text(result.text(console.width))
-        if result.id is not None:
-            print_text(f"\nTo save this result later, run: {suggest('stats show')} {result.id[:8]} --out FILE")
     for path in output.out or ():
         result.save(path)
         print_note(f"Saved {path}")
     if result.json.get("converged") is False and all(term["estimate"] is None for term in result.json["terms"]):
         raise CommandError("the model did not converge, so it has no estimates; see the warning above")
+
+
+def _lead(result: "StatsResult") -> str:
+    """The lines above the tables. A private result may have no row count, and a local one has no id."""
+    sentences = []
+    if rows := dict(result.report.facts).get("Rows used"):
+        sentences.append(f"The query used {rows} {'row' if rows == '1' else 'rows'}.")
+    if warnings := len(result.report.warnings):
+        sentences.append(f"Read the {counted(warnings, 'warning')} at the end before you use the result.")
+    elif rows:
+        sentences.append("There are no warnings.")
+    verdict = " ".join(sentences)
+    if result.id is None:
+        return verdict
+    return f"{verdict}\nTo save this result later, run: {suggest('stats show')} {result.id[:8]} --out FILE".lstrip()
 
 
 def _queries(member: Member, source: Source) -> "Queries":

@@ -22,6 +22,7 @@ from node.cli.basics import (
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs, Real
+from node.cli.ordering import result_first
 
 StudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it.")]
 OptionalStudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it. Default: your only study.")]
@@ -52,6 +53,7 @@ def _repeated(metavar: str, help: str) -> Any:
     return typer.Option(metavar=metavar, help=f"{help} May be repeated.")
 
 
+@result_first()
 def new(
     context: typer.Context,
     table: Annotated[
@@ -120,6 +122,7 @@ def new(
     print_text(f"Wrote {out}. Review it, then run: {suggest('study propose')} {shlex.quote(str(out))}")
 
 
+@result_first()
 def propose(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The study file.")],
@@ -150,6 +153,7 @@ def propose(
     report(outcome, as_json=json, done=done, gives_id=True)
 
 
+@result_first()
 def approve(
     context: typer.Context,
     study: StudyId,
