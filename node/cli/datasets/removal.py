@@ -7,6 +7,7 @@ import typer
 from node.api.data_results import Removed
 from node.cli.basics import INTEGER_MAX, Json, console, print_json, print_note, print_text
 from node.cli.common import call_member
+from node.cli.ordering import result_first
 
 Yes = Annotated[bool, typer.Option("--yes", help="Delete without asking for confirmation.")]
 
@@ -36,12 +37,14 @@ def remove(
 
     Example: lepton data remove patients --version 1
     """
-    removed = call_member(
-        context.obj,
-        lambda member: member.data.remove(name, version=version, with_derived=with_derived, ended=ended),
-        yes=yes,
-    )
-    for each in (removed, *removed.derived):
+    with result_first():
+        removed = call_member(
+            context.obj,
+            lambda member: member.data.remove(name, version=version, with_derived=with_derived, ended=ended),
+            yes=yes,
+        )
+        _print_removed(removed)
+    for each in removed.derived:
         _print_removed(each)
 
 

@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.basics import print_table, write_out
+from node.api import Question
+from node.cli.basics import CommandError, print_note, print_table, write_out
+from node.cli.common import require_confirmation
+from node.cli.ordering import result_first
 
 
 def test_others_words_in_a_table_are_neither_markup_nor_orders_to_the_terminal(
@@ -72,3 +75,26 @@ def test_a_passphrase_is_not_asked_for_on_standard_output_and_where_nobody_answe
 
     assert done.stdout == ""
     assert "passphrase_file" in done.stderr
+
+
+def test_notes_follow_the_result_but_precede_a_question_and_an_error(monkeypatch):
+    printed = []
+    monkeypatch.setattr("typer.echo", lambda text, err: printed.append(text))
+    monkeypatch.setattr("typer.confirm", lambda text, err: printed.append(text) or True)
+
+    @result_first()
+    def command():
+        print_note("before")
+        printed.append("first")
+        require_confirmation(Question("Go on?"), yes=False, json=False)
+
+    @result_first()
+    def failing_command():
+        print_note("held")
+        raise CommandError("failed")
+
+    command()
+    with pytest.raises(CommandError):
+        failing_command()
+
+    assert printed == ["first", "note: before", "Go on?", "note: held"]

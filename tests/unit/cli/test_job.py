@@ -115,6 +115,12 @@ def output_of(tmp_path, monkeypatch):
     return run
 
 
+def split_at_review(lines):
+    """The lines before the review's title, and the rest."""
+    title = next(at for at, line in enumerate(lines) if line.startswith("┌")) - 1
+    return lines[:title], lines[title:]
+
+
 def test_a_proposal_says_how_to_approve_it(output_of):
     assert output_of("propose", "job.toml") == [
         "Proposed job 77c277c277c277c2. Training starts once every participant has approved it.",
@@ -136,16 +142,17 @@ def test_a_proposal_says_how_to_approve_it(output_of):
 def test_an_approval_says_what_comes_next(output_of, job, next_step):
     printed = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
 
-    # The job is shown first, even if it has started.
-    after_review = next(at for at, line in enumerate(printed) if line.startswith("└")) + 1
-    assert "Main risk" in "".join(printed[:after_review])
-    assert printed[after_review:] == f"Approved job 3f9a. {next_step}".splitlines()
+    result, review = split_at_review(printed)
+    assert result == f"Approved job 3f9a. {next_step}".splitlines()
+    assert "Main risk" in "".join(review)
 
 
 def test_only_a_verbose_approval_prints_its_receipt(output_of):
     approve = ("approve", "3f9a", "--data", "rows.csv")
 
-    assert output_of(*approve, "--verbose")[-1] == RECEIPT
+    result, _ = split_at_review(output_of(*approve, "--verbose"))
+
+    assert result[-1] == RECEIPT
     assert RECEIPT not in output_of(*approve)
 
 
@@ -153,10 +160,10 @@ def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
     job = JOB | {"state": "proposed", "proposer": "bob", "start_with": 2, "approved": ["ada", "bob"]}
 
     proposal = output_of("propose", "job.toml", job=job)
-    approval = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
+    approval, _ = split_at_review(output_of("approve", "3f9a", "--data", "rows.csv", job=job))
 
     assert proposal[-2] == "To start it once 2 have approved, run: lepton job start 77c277c277c277c2"
-    assert approval[-2:] == [
+    assert approval == [
         "Approved job 3f9a. Waiting for: cid.",
         "To start with those who approved, bob can run: lepton job start 3f9a",
     ]
@@ -196,6 +203,25 @@ def test_only_a_terminal_asks_and_only_an_answer_confirms_the_unit(
     assert (member.accepted, member.unit) == (approvals, unit)
     assert ("'patient_id' identifies a person" in result.output) == bool(answer)
     assert ("Robust aggregation" in result.output) == answer.startswith("d")
+
+
+@pytest.mark.parametrize(
+    ("options", "order"),
+    [
+        ([], ["Main risk", "note: Routine.", "[y/N", "Approved job"]),
+        (["--yes"], ["Approved job", "note: Routine.", "Main risk"]),
+    ],
+)
+def test_the_review_precedes_a_question_and_otherwise_follows_the_result(tmp_path, monkeypatch, options, order):
+    member = FakeMember(JOB | {"state": "proposed", "notes": ["Routine."]})
+    monkeypatch.setattr("node.cli.common.Member", member.connect)
+    monkeypatch.setattr("node.cli.jobs.actions.is_interactive", lambda: True)
+
+    result = CliRunner().invoke(
+        lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", *options], input="y\n"
+    )
+
+    assert sorted(order, key=result.output.index) == order
 
 
 def test_with_json_an_approval_prints_only_the_document(output_of):

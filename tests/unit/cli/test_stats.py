@@ -52,6 +52,16 @@ def test_a_local_regression_uses_the_complete_cases_and_saves_every_format(folde
     assert json.loads((folder / "fit.json").read_text()) == fit
 
 
+def test_the_first_line_has_the_rows_used_and_counts_the_warnings(folder):
+    write_trial(folder / "split.csv", [(age, int(age > 50)) for age in range(30, 70)], ("age", "disease"))
+
+    clean = run("stats", "count", "--data", "rows.csv")
+    separated = run("stats", "glm", "disease ~ age", "--family", "binomial", "--data", "split.csv")
+
+    assert clean.stdout.startswith("The query used 200 rows. There are no warnings.\n")
+    assert separated.stdout.startswith(f"The query used 40 rows. Read the {separated.stdout.count('Warning:')} warning")
+
+
 def test_options_select_the_reference_the_missing_codes_and_a_drafts_cohort(folder):
     assert run("study", "new", "rows.csv").exit_code == 0
     with (folder / "study.toml").open("a") as file:

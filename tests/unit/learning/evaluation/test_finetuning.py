@@ -260,6 +260,10 @@ def test_the_command_scores_a_model_file_without_a_daemon(tmp_path):
 
     assert (report["rows"], report["metric"], report["has_enough_rows"]) == (200, "auc", True)
     assert report["metrics"]["auc"]["value"] > 0.9
+    verdict, next_step, *_ = run("--data", str(tmp_path / "test.csv")).stdout.splitlines()
+    assert verdict.startswith("AUC on 200 rows: 0.9")
+    assert verdict.endswith("Guessing scores 0.5, and a perfect model 1.")
+    assert next_step.endswith(f"lepton model predict --model {tmp_path}/model.safetensors --data FILE")
     assert "too few rows" in run("--data", str(table(tmp_path / "test.csv", 30))).stdout
     assert "missing the column ill" in str(run("--data", str(tmp_path / "unlabelled.csv")).exception)
     assert "--data FILE" in str(run().exception)
