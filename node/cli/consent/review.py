@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from node.api import Outcome, Question, Review
-from node.cli.basics import CommandError, console, print_note, print_table
+from node.cli.basics import CommandError, console, print_note, print_table, print_text
 from node.cli.common import interruptible, require_confirmation
 from node.cli.ordering import after_result, stop_holding
 
@@ -56,6 +56,8 @@ class ReviewPrompt:
         return answer.strip().lower()
 
     def _print_before_question(self, review: Review) -> None:
+        if console.is_terminal and not self.json:
+            print_text("Nothing is approved yet. Read this review, then answer the question below it.")
         stop_holding()
         self._print_summary(review)
         for warning in review.warnings:

@@ -74,6 +74,8 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
     last_line = ""
     notices, rounds = Notices(), RoundLines()
     last_evaluated = -1
+    if console.is_terminal:
+        print_text(f"Following job {job[:16]}. Wait for its result, or press Ctrl-C, which doesn't stop the job.")
     with Live(console=console, refresh_per_second=4, transient=not is_verbose()) as live:
         async for current, status in member.jobs.watch(job):
             live.update(_progress(current, status))

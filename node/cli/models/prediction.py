@@ -22,7 +22,7 @@ from node.cli.basics import (
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import Missing, ReadAs, Real
 from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_command, model_source
-from node.cli.ordering import result_first
+from node.cli.ordering import result_first, stop_holding
 
 SHOWN_ROWS = 10
 SHOWN_COLUMNS = 5
@@ -135,6 +135,11 @@ def predict(
     if interval is not None:
         _require_table_output(out, json, "--interval adds columns", "forecasts")
     source = model_source(model, version)
+    next_step = f"To score the model on labelled rows, run: {model_command('evaluate', model, version)} --data FILE"
+    if future:
+        # A forecast's notes introduce it with the period that it covers, which has no labels yet.
+        stop_holding()
+        next_step = ""
     predictions = call_member(
         context.obj,
         lambda member: member.models.predict(
@@ -152,11 +157,9 @@ def predict(
     if json is not None:
         _write_json(predictions, json)
     if out is not None:
-        _write_file(predictions, data, out, read_as or [], keep or [])
+        _write_file(predictions, data, out, read_as or [], keep or [], next_step)
     if json is None and out is None:
         _print_preview(predictions)
-    elif out is not None and not future:
-        print_text(f"To score the model on labelled rows, run: {model_command('evaluate', model, version)} --data FILE")
 
 
 def _is_array_file(path: Path) -> bool:
@@ -179,13 +182,16 @@ def _write_json(predictions: Predictions, out: Path) -> None:
     console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {out}")
 
 
-def _write_file(predictions: Predictions, data: Path, out: Path, read_as: list[str], keep: list[str]) -> None:
+def _write_file(
+    predictions: Predictions, data: Path, out: Path, read_as: list[str], keep: list[str], next_step: str
+) -> None:
     for note in predictions.write(data, out, read_as=read_as, keep=keep):
         print_note(note)
     if _is_array_file(out) or not predictions.meanings:
         console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {out}", soft_wrap=True)
         return
-    console.print(f"Wrote {counted(len(predictions.answers), 'row')} to {out}. Added columns:", soft_wrap=True)
+    wrote = f"Wrote {counted(len(predictions.answers), 'row')} to {out}."
+    print_text(f"{wrote}\n{next_step}\nAdded columns:" if next_step else f"{wrote} Added columns:")
     _print_meanings(predictions)
 
 

@@ -86,7 +86,7 @@ def test_notes_follow_the_result_but_precede_a_question_and_an_error(monkeypatch
     def command():
         print_note("before")
         printed.append("first")
-        require_confirmation(Question("Go on?"), yes=False, json=False)
+        require_confirmation(Question(rows=(), words="Go on?"), yes=False, json=False)
 
     @result_first()
     def failing_command():
