@@ -119,7 +119,21 @@ def _determines(column: Input, values: _Array, target: Input, outcome: _Array) -
     if target.kind == "numeric":
         return column.kind == "numeric" and rank_correlation(values, outcome) >= ASSOCIATION_MIN
     # A date of death gives the outcome away by being present.
-    return max(_error_reduction(values, outcome), _error_reduction(np.isnan(values), outcome)) >= ASSOCIATION_MIN
+    groupings = [values, np.isnan(values)]
+    if column.kind == "numeric":
+        groupings.append(_best_split(values, outcome))
+    return max(_error_reduction(groups, outcome) for groups in groupings) >= ASSOCIATION_MIN
+
+
+def _best_split(values: _Array, classes: _Array) -> _Array:
+    """Whether each value exceeds the threshold that best separates the largest class, as weeks do a preterm birth."""
+    labels = np.unique(classes, return_inverse=True)[1]
+    is_largest = labels == np.bincount(labels).argmax()
+    thresholds, ranks = np.unique(values, return_inverse=True)
+    # At each threshold, how far the largest class outnumbers the others among the rows up to it.
+    leads = np.cumsum(np.bincount(ranks, np.where(is_largest, 1, -1)))
+    best = np.abs(2 * leads - leads[-1]).argmax()
+    return np.asarray(values > thresholds[best])
 
 
 def _error_reduction(values: _Array, classes: _Array) -> float:

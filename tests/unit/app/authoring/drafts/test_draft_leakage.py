@@ -56,6 +56,20 @@ def test_copies_of_the_outcome_are_flagged_but_strong_predictors_are_not(tmp_pat
     assert all(column.is_taken for column in draft.inputs if column.name in expected)
 
 
+@pytest.mark.parametrize("sign", [1, -1])
+def test_measurement_that_defines_the_label_by_a_threshold_is_flagged(tmp_path, sign):
+    generator = np.random.default_rng(0)
+    gestation = generator.normal(270, 12, ROWS)
+    columns = {
+        "gestation": sign * gestation.round(2),
+        "birth_weight": (25 * gestation + generator.normal(-3400, 150, ROWS)).round(),
+        "preterm": (gestation < 259).astype(int),
+    }
+    csv.write_csv(pa.table(columns), tmp_path / "rows.csv")
+
+    assert warned(draft_from_rows(tmp_path / "rows.csv", "preterm")) == {"gestation"}
+
+
 def test_a_rare_label_does_not_make_every_column_suspect(tmp_path):
     table = patients().append_column("rare", pa.array((np.arange(ROWS) % 100 == 0).astype(int)))
     csv.write_csv(table, tmp_path / "rows.csv")
