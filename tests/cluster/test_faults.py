@@ -92,6 +92,18 @@ class Trial:
             org, lambda s: s["training_round"] >= number or s["job"] is None, f"training round {number}", RECOVERY_S_MAX
         )
 
+    async def stop_job(self):
+        """Stop the job unless it is done, and wait until every member has its model."""
+        if (await self.job_at(self.orgs[0]))["state"] != "done":
+            async with self.site.client(self.orgs[0]) as client:
+                assert (await client.submit("training", "stop", encode(Stop(Digest(self.job))))).accepted
+        for _ in range(JOB_S_MAX * 10):
+            found = [await self.job_at(org) for org in self.orgs]
+            assert all(job["state"] in ("training", "done") for job in found), found
+            if all(job["state"] == "done" and job["model_path"] for job in found):
+                return
+            await asyncio.sleep(0.1)
+
     def rounds(self, org):
         with self.site.reading(org) as reader:
             return list(training_rounds(view(reader, "training"), Digest(self.job)))
@@ -160,17 +172,7 @@ async def test_proposer_killed_while_votes_are_out(trial):
 
 
 async def test_the_job_ends_with_the_same_bytes_everywhere(trial, tools):
-    async def ended():
-        found = [await trial.job_at(org) for org in trial.orgs]
-        assert all(job["state"] in ("training", "done") for job in found), found
-        return all(job["state"] == "done" and job["model_path"] for job in found)
-
-    async with trial.site.client(trial.orgs[0]) as client:
-        assert (await client.submit("training", "stop", encode(Stop(Digest(trial.job))))).accepted
-    for _ in range(JOB_S_MAX * 10):
-        if await ended():
-            break
-        await asyncio.sleep(0.1)
+    await trial.stop_job()
     statuses = await trial.site.same_head()
 
     paths = [Path((await trial.job_at(org))["model_path"]) for org in trial.orgs]
@@ -186,6 +188,8 @@ async def test_the_job_ends_with_the_same_bytes_everywhere(trial, tools):
 async def test_with_two_of_four_killed_no_block_is_made_until_one_returns_and_the_wiped_one_votes_again(trial):
     site = trial.site
     up, down = ["budapest", "long_beach"], ["cleveland", "zurich_basel"]
+    # The job's transactions would be pending too.
+    await trial.stop_job()
     before = await site.same_head(JOB_S_MAX)
     pids = {org: site.pid(org) for org in up}
     for org in down:
@@ -209,7 +213,7 @@ async def test_with_two_of_four_killed_no_block_is_made_until_one_returns_and_th
     # The member that came back may propose before it has heard of the transaction; then an empty block comes first.
     decided = [tx for block in site.blocks("budapest", height) for tx in block.block.transactions]
     assert [tx.id for tx in decided].count(waiting.transaction) == 1
-    # The training goes on as well, and nobody is accused of anything.
+    # Nobody is accused of anything.
     assert {tx.body.contract for tx in decided} <= {"sharing", "training"}
     assert {org: site.pid(org) for org in up} == pids, "nobody else was restarted"
 

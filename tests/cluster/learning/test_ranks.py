@@ -255,7 +255,8 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data, with_fa
     ("signal", "grace_s", "timeout_s", "expected"),
     [
         ("SIGKILL", 0, 100, "status -9\n.* one process trains the rest of the job"),
-        ("SIGSTOP", 100, 0.5, "one process trains this round: .*Timed out"),
+        # Gloo has one message for the operation that times out, and another for those that were queued behind it.
+        ("SIGSTOP", 100, 0.5, "one process trains this round: .*(Timed out|timeout caused pair closure)"),
     ],
     ids=["lost", "hung"],
 )
