@@ -88,7 +88,8 @@ def _simulate(request: Request) -> Simulation | SimulationError:
                 report.note(Message(site.org, ": ", warning))
         for warning in exclusive_rows_warnings(site.worker.rows_file for site in sites):
             report.note(warning)
-        scored = [site for site in sites if site.org in best.scores]
+        # A site whose label is constant has no R², but has other metrics.
+        scored = [site for site in sites if best.metrics.get(site.org)]
         naive = asyncio.run(compare_at_sites(file.read_bytes(), scored, federation.shares))
     stopped_because = report.ending(job, federation.view, federation.boosting)
     report.selection(job, federation.view, federation.rounds, best)

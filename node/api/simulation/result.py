@@ -9,7 +9,7 @@ from node.app.text.units import counted
 from node.base.messages import is_warning, without_label
 from node.base.ml.metrics import BUILT_IN_METRICS, Evaluation, format_metric
 from node.base.ml.pooling import pooled_score
-from node.learning.evaluation.reports import RULE_TITLES, NaiveComparison
+from node.learning.evaluation.reports import RULE_TITLES, NaiveComparison, NaiveMetric
 from node.learning.metrics.errors import with_error
 from node.ledger.contracts.training.scores import counted_reports
 
@@ -181,18 +181,22 @@ class Simulation:
         return "\n".join([*lines, *self._naive_lines()])
 
     def _naive_lines(self) -> list[str]:
-        if not self.naive:
-            return []
-        metric = next(iter(self.naive.values())).metric
-        rules = [rule for rule in RULE_TITLES if any(rule in naive.rules for naive in self.naive.values())]
+        metrics = dict.fromkeys(naive.metric for naive in self.naive.values())
+        tables = [f"Naive baselines, by {metric} on the same rows:\n{self._naive_table(metric)}" for metric in metrics]
+        verdicts = [f"{site}: {naive.verdict}" for site, naive in self.naive.items() if naive.verdict]
+        advice = {naive.advice for naive in self.naive.values() if naive.advice}
+        return [*tables, *verdicts, *advice]
+
+    def _naive_table(self, metric: NaiveMetric) -> str:
+        """The scores of the sites that this metric judges."""
+        comparisons = {site: naive for site, naive in self.naive.items() if naive.metric == metric}
+        rules = [rule for rule in RULE_TITLES if any(rule in naive.rules for naive in comparisons.values())]
         rows = [["site", "rows", "federated", *(RULE_TITLES[rule] for rule in rules)]]
-        for site, naive in self.naive.items():
+        for site, naive in comparisons.items():
             for name, own in [(site, naive), *((f"{site}, {step}", one) for step, one in naive.steps.items())]:
                 scores = [own.model, *(own.rules.get(rule, {}) for rule in rules)]
                 rows.append([name, f"{own.rows:,}", *(shown(values.get(metric)) for values in scores)])
-        verdicts = [f"{site}: {naive.verdict}" for site, naive in self.naive.items() if naive.verdict]
-        advice = {naive.advice for naive in self.naive.values() if naive.advice}
-        return [f"Naive baselines, by {metric} on the same rows:", table(rows), *verdicts, *advice]
+        return table(rows)
 
     @property
     def _mean_title(self) -> str:

@@ -67,7 +67,11 @@ def why_label_is_far(preprocessing: Preprocessing, labels: Floats) -> str:
     recipe = preprocessing.recipe
     if not isinstance(recipe.label, Numeric):
         return ""
-    return _why_far(recipe, recipe.label, labels, preprocessing.label_scaling)
+    scaling, present = preprocessing.label_scaling, _present(labels)
+    # Such a model works in each series' own scale. Only a series near the smallest unit misleads it.
+    if recipe.naive is not None and len(present) and np.abs(present).mean() > abs(scaling.mean):
+        return ""
+    return _why_far(recipe, recipe.label, labels, scaling)
 
 
 def _why_far(recipe: Recipe, column: Numeric, values: Floats, scaling: Standardization) -> str:

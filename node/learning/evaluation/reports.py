@@ -154,7 +154,7 @@ class NaiveComparison(RuleScores):
         """What to try if a forecast loses, or an empty string."""
         if not self.verdict or "last_value" not in self.rules:
             return ""
-        return "Try a longer log, or a draft with --model trees or --model linear. Otherwise, use the naive rule."
+        return "Try a longer log, or a draft with another --model. Otherwise, use the naive rule."
 
 
 @with_config(_FINITE)

@@ -11,6 +11,7 @@ from sklearn.metrics import r2_score, roc_auc_score
 from typer.testing import CliRunner
 
 from node.cli.main import lepton
+from node.learning.evaluation.predict import predict
 
 pytestmark = pytest.mark.tier("release")
 
@@ -104,6 +105,26 @@ def test_evaluation_reports_steps_and_coverage_and_draws_the_band():
     assert report["coverage"] == {"level": 0.8, "rows": 1500, "covered": pytest.approx(0.8, abs=0.06)}
     assert len(parse("plot.svg").getElementsByTagName("polygon")) == len(report["traces"])
     assert "80% intervals from the earlier half of these rows covered" in " ".join(run(*options).split())
+
+
+def test_simulation_compares_a_site_whose_label_is_constant():
+    write("ended.csv", np.hstack([walks(5, 4, 200), np.zeros((4, 100))]))
+
+    output = run("simulate", "job.toml", "--data", "log.csv", "--data", "ended.csv", "--rounds", 5)
+
+    assert "Naive baselines, by r_squared on the same rows:" in output
+    assert "Naive baselines, by mean_error on the same rows:" in output
+    assert "ended: The model does not beat the last known value" in output
+
+
+@pytest.mark.parametrize(("factor", "is_suspect"), [(1000, False), (0.00001, True)])
+def test_only_a_much_smaller_label_gets_a_warning_about_its_unit(factor, is_suspect):
+    write("later.csv", factor * walks(6, 4, 100))
+    notes = []
+
+    predict(Path("model.safetensors").read_bytes(), Path("later.csv"), notes.append, future=True)
+
+    assert any("check their unit" in note for note in notes) == is_suspect
 
 
 def test_short_series_get_no_interval():

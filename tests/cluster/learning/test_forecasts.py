@@ -255,7 +255,7 @@ def test_commands_say_when_the_model_loses(log, train, tmp_path, command):
     output = run(*command).output
 
     assert re.search(r"The model does not beat .*the seasonal naive forecast \(1d\) in R²", output)
-    assert output.count("--model linear") == 1
+    assert output.count("another --model") == 1
 
 
 @pytest.mark.tier("release")
