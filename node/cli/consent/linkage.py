@@ -29,7 +29,7 @@ from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import ReviewPrompt
 from node.cli.daemon import print_truncation_hint
 from node.cli.jobs.draft_options import ReadAs
-from node.cli.ordering import result_first
+from node.cli.ordering import result_first, stop_holding
 from node.cli.progress import item_bar
 from node.edge.rpc import AWAITS_SECOND
 from node.edge.rpc.linkage_shapes import Linkage
@@ -269,6 +269,9 @@ def _consent(
     # The wait can last for days, so the review must not follow it.
     with result_first():
         outcome = call_member(member, call, json=json, confirm=prompt)
+        if linkage is None:
+            # Scripts read the new id from the last line.
+            stop_holding()
         id_ = linkage or outcome.id
         done = f"{'Proposed' if linkage is None else 'Approved'} linkage {id_[:16]}."
         if linkage is None and outcome.code == AWAITS_SECOND and not json:

@@ -9,7 +9,7 @@ from rich.text import Text
 
 from node.app.text.terminal import plain_console
 from node.app.text.units import counted
-from node.base.ml.metrics import C_INDEX, format_metric
+from node.base.ml.metrics import C_INDEX, REPORTED_ROWS_MIN, format_metric
 from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
@@ -186,10 +186,10 @@ def _verdict(report: ModelReport, noun: str) -> str:
     """The selection metric, and whether it is good."""
     score = report.headline
     text = f"{_title(report.metric)} on {counted(report.rows, noun)}: {_with_error(score)}"
-    if not report.has_enough_rows:
+    if score is None and report.rows >= REPORTED_ROWS_MIN and report.metric == "r_squared":
+        return f"{text}, because the label is constant in these rows. Judge the model by its errors below."
+    if score is None or not report.has_enough_rows:
         return f"{text}. There are too few rows to evaluate the model reliably. {_TOO_FEW_ROWS}"
-    if score is None:
-        return f"{text}."
     return with_verdict(
         text, report.metric, score.value, score.standard_error, maximize=report.maximize, naive=report.naive
     )

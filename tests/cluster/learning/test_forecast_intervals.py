@@ -117,6 +117,15 @@ def test_simulation_compares_a_site_whose_label_is_constant():
     assert "ended: The model does not beat the last known value" in output
 
 
+def test_evaluation_says_why_a_constant_label_has_no_r_squared():
+    write("later.csv", np.hstack([walks(5, 4, 200), np.zeros((4, 100))]))
+
+    output = run("model", "evaluate", *MODEL, "--data", "later.csv", "--since", 200)
+
+    assert "R² on 400 rows: undefined, because the label is constant" in " ".join(output.split())
+    assert "too few rows" not in output
+
+
 @pytest.mark.parametrize(("factor", "is_suspect"), [(1000, False), (0.00001, True)])
 def test_only_a_much_smaller_label_gets_a_warning_about_its_unit(factor, is_suspect):
     write("later.csv", factor * walks(6, 4, 100))
