@@ -16,10 +16,9 @@ pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(300), pytest.mark
 MARKER = b"serial-5f1c"
 PROGRAM = """
 import os, random, time
+import psutil
 unused = random.Random(1)
-if os.path.exists({broken!r}) and os.environ.get("TMPDIR") and {lender!r} in os.path.realpath(
-    os.path.join(os.environ["TMPDIR"], "files", "prices.txt")
-):
+if os.path.exists({broken!r}) and {lender} in [parent.pid for parent in psutil.Process().parents()]:
     import a_package_that_the_lender_lacks
 while not os.path.exists({declined!r}):
     time.sleep(0.05)
@@ -48,9 +47,6 @@ def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools
     broken.touch()
     # The owner waits for this file, or it could finish before the lender has tried.
     declined = tmp_path / "declined"
-    (tmp_path / "backtest.py").write_text(
-        PROGRAM.format(broken=str(broken), declined=str(declined), lender=str(site.folder("bob")))
-    )
     (tmp_path / "market").mkdir()
     (tmp_path / "market" / "prices.txt").write_bytes(MARKER + b" 3")
     (tmp_path / "offer.toml").write_text('cpu = 1\nmemory = "2 GB"\n')
@@ -67,6 +63,8 @@ def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools
 
     try:
         asyncio.run(site.start())
+        program = PROGRAM.format(broken=str(broken), declined=str(declined), lender=site.pid("bob"))
+        (tmp_path / "backtest.py").write_text(program)
         command("program", "allow", tmp_path / "backtest.py", org="bob")
         command("resource", "offer", tmp_path / "offer.toml", org="bob")
         tools.wait_for(lambda: "bob" in command("resource", "list").stdout, "bob's offer")
@@ -91,7 +89,7 @@ def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools
     assert "random generator at module level" in " ".join(run.stderr.split())
     assert [failure["item"] for failure in first["failures"]] == [17, 30]
     assert "No module named 'a_package_that_the_lender_lacks'" in first["left_out"]["bob"]
-    for text in ("Item 17 failed on ada", "[2Jreading the feed", "  | OSError: the feed is down", "line 18 in run"):
+    for text in ("Item 17 failed on ada", "[2Jreading the feed", "  | OSError: the feed is down", "line 17 in run"):
         assert text in logs
     assert "\x1b" not in logs
     assert kept

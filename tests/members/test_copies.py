@@ -174,6 +174,9 @@ async def test_every_command_names_copies_and_sent_files(tmp_path):
         assert [(verb, text) for verb in said for text in expected if text not in " ".join(said[verb])] == []
         await member.data.exclude("twin", column="id", ids=["p3"])
         await member.data.exclude(imported, column="id", ids=["p3"])
+        # The task has read the file, so its results stay while it runs.
+        await member.tasks.stop(task.hex())
+        assert (await command(cluster, "purge", task.hex(), "--yes")).exit_code == 0
         assert (await member.data.erase()).kept == ()
 
 

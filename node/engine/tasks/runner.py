@@ -302,7 +302,7 @@ class RangeRunner:
         reason = str(error)
         if reason.startswith("The program"):
             self._task_store.keep_log(range_.task, range_.item, _all_failed(1, reason)[0])
-            reason = f"{without_details(reason)}. {_see_logs(range_.task)}"
+            reason = f"{without_details(reason).rstrip('.')}. {_see_logs(range_.task)}"
         self._log(f"cannot run task {range_.task.hex()[:12]}: {reason}")
 
     async def _run_spans(self, run: _Running, inputs: Inputs, spans: list[Span]) -> None:
