@@ -25,11 +25,18 @@ def why_stopped(job: Mapping[str, Any], translate: Translate = str.format) -> st
     return " ".join(sentences)
 
 
+def has_run_out_of_patience(job: Mapping[str, Any]) -> bool:
+    """Whether `patience` ended the job. Never for trees, whose progress says so."""
+    if job["state"] != "done" or job["reason"] or job.get("boosting") or "evaluation" in job:
+        return False
+    return bool(job["training_round"] < job["rounds"] and job["patience"])
+
+
 def _stopping_reason(job: Mapping[str, Any], translate: Translate) -> str:
     rounds = {"last": str(job["training_round"]), "rounds": str(job["rounds"])}
     if job["reason"]:
         return translate("Its proposer stopped the job after round {last} of {rounds}.", **rounds)
-    if job["training_round"] >= job["rounds"] or not job["patience"]:
+    if not has_run_out_of_patience(job):
         return translate("The job reached its last round, {rounds}.", **rounds)
     selection = JobSpec.from_json(job["recipe"]).selection
     values = {**rounds, "metric": selection.title, "patience": str(job["patience"])}

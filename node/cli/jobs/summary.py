@@ -4,6 +4,7 @@ from typing import Final
 
 from node.api.shapes import Job, Status
 from node.app.jobs.progress import reason_of, round_count
+from node.app.jobs.selection import has_run_out_of_patience
 from node.app.text.member_lists import offline_members, some_of
 from node.app.text.units import counted
 from node.base.messages import as_note, has_code, reads_as_warning
@@ -52,6 +53,8 @@ def _headline(job: Job) -> str:
         state += f", {unit} {round_count(job, ' of ')}"
     if job["state"] != "done" and (reason := reason_of(job)):
         state += f": {reason.rstrip('.')}"
+    elif has_run_out_of_patience(job):
+        state += ": it stopped early, because the score no longer improved"
     return f"{job['name']} ({job['id'][:16]}): {state}."
 
 

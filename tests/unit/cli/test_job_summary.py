@@ -77,6 +77,13 @@ def test_only_a_job_that_is_done_has_a_final_model(show):
     assert show(done)[4] == "To use it, run: lepton model predict 3f9a3f9a3f9a3f9a --data FILE"
 
 
+def test_first_line_says_why_a_job_ended_before_its_last_round(show):
+    done = TRAINING | {"state": "done", "reason": "", "patience": 2, "model_round": 2, "model_path": "model"}
+
+    assert show(done)[0].endswith("done, round 4 of 20: it stopped early, because the score no longer improved.")
+    assert show(done | {"training_round": 20})[0].endswith("done, round 20 of 20.")
+
+
 def test_many_notes_and_line_breaks_fit_in_15_lines_with_warnings_first(show):
     notes = [*(f"column {number}:\nno values" for number in range(30)), Message.warning("late", "a round was lost")]
 
