@@ -423,7 +423,7 @@ async def test_admin_offers_and_leases_from_a_laptop(laptop, monkeypatch):
 
         listed = await small.lepton("resource", "list", COLUMNS="200", **variables)
 
-        assert "m2 leases at most 1 core, 2 GB memory to one member" in listed
+        assert "m2 leases at most 1 core, 1 GB memory to one member" in listed
         assert "0.0 cores" in listed
         await admin.resources.release(lease["id"])
         await admin.resources.offer(None)
