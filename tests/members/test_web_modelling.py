@@ -170,6 +170,7 @@ async def test_an_edited_job_file_outlasts_a_typo_and_is_reviewed_before_it_is_p
         assert (job_text(typo), "job.toml is not valid TOML" in typo, EVIL in typo) == (edited + EVIL, True, False)
         assert '<input type="hidden" name="without[]" value="ward">' in typo
         assert "use the command line" in with_file
+        assert ("has no column years" in renamed, "has no column" in review) == (True, False)
         assert re.search("years</bdi>.*Treated as missing: -9<.*Not used as inputs.*<bdi>age<", renamed, re.S)
         assert ("<dd>Edited</dd>" in review, "Nothing was proposed yet" in review, before) == (True, True, [])
         assert [job["name"] for job in await client.jobs.list()] == ["Edited"]
