@@ -19,7 +19,7 @@ from node.tables.remarks import slice_batch
 _TERMS_MIN: Final = 3
 _TOLERANCE: Final = 1e-3
 """Relative. An export rounds each cell, and their total, separately."""
-_NUMBER: Final = r"^[+-]?([0-9]{1,30}\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,2})?$"
+_NUMBER: Final = r"^[+-]?([0-9]{1,30}(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,2})?$"
 
 
 @dataclass(slots=True)

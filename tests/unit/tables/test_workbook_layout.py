@@ -168,6 +168,14 @@ def test_a_row_that_equals_the_sums_is_read_with_a_warning(tmp_path, caption, is
     assert any("row 601 is read as data, but equals the sum" in note for note in rows.notes) == is_sum
 
 
+def test_last_number_that_overflows_is_not_a_total(tmp_path):
+    (tmp_path / "rows.csv").write_text(f"patient,cost\nP1,1.5\nP2,\nP3,{'9' * 400}\n")
+
+    rows = open_rows(file_source(tmp_path / "rows.csv"))
+
+    assert (rows.count, list(rows.notes)) == (3, [])
+
+
 def test_hidden_rows_are_read_with_a_warning_until_the_owner_chooses(path):
     rows = [HEADER, *ROWS, TOTAL]
     write_sheet(path, rows, hidden=[2, 5, 13, 14, 20], tables=[WITH_TOTALS])
