@@ -22,8 +22,10 @@ os.environ.setdefault("OMP_NUM_THREADS", "1")
 cheap_keys.install()
 LAUNCHER.install()
 
-# Both checks measure wall-clock time, so they fail on a loaded machine.
-settings.register_profile("lepton", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+# Examples are seeded, so that a run can be repeated. The two checks measure time, so they fail on a loaded machine.
+settings.register_profile(
+    "lepton", settings.default, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.load_profile("lepton")
 
 # A suite in the background is started to ignore Ctrl-C, and what its tests start and then interrupt would inherit that.
