@@ -235,6 +235,8 @@ def test_class_weights_recall_a_rare_class_that_weights_in_the_loss_miss(capsys)
     inputs[:, 0] += 1.5 * targets
 
     def recalls(loss_of, **options):
+        # Private training has reseeded torch secretly.
+        torch.manual_seed(0)
         model = nn.Linear(16, 2)
         optimizer = torch.optim.SGD(model.parameters(), 3, momentum=0.9)
         train = lepton.private(model, optimizer, TensorDataset(inputs, targets), loss_of, **options)
