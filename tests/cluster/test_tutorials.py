@@ -196,7 +196,7 @@ def test_a_practice_network_takes_a_file_or_folder_for_each_member(tmp_path, too
     started = tools.lepton("practice", "start", demo, "--data", file, "--data", folder)
     try:
         daemons = tools.Site(demo, ()).daemons()
-        paths = [Path(*line.strip().split(", with ")) for line in started.stdout.splitlines()[1:-2]]
+        paths = [Path(*line.strip().split(", with ")) for line in started.stdout.splitlines()[1:-1]]
     finally:
         stopped = tools.lepton("practice", "stop", demo)
 

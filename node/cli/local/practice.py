@@ -3,7 +3,6 @@
 import asyncio
 import shlex
 import tempfile
-from collections import defaultdict
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
@@ -100,14 +99,10 @@ def start(
         network.mkdir(parents=True, exist_ok=True)
         with signals.raised():
             placed = asyncio.run(start_network(network.resolve(), parts))
-    folders_by_data = defaultdict(list)
-    for org, path in placed.items():
-        folders_by_data[path].append(str(network / org))
     first = shlex.quote(str(network / next(iter(placed))))
-    print_text("Started these members:")
-    for path, folders in folders_by_data.items():
-        print_text(f"  {', '.join(folders)}, with {path}")
-    print_text(f"Act as one with --dir. To propose a job, run: lepton --dir {first} job propose FILE")
+    print_text(f"Started these members. To act as one, add its folder, as in: lepton --dir {first} status")
+    for org, path in placed.items():
+        print_text(f"  {network / org}, with {path}")
     print_text(f"To stop them, run: lepton practice stop {shlex.quote(str(network))}")
 
 
