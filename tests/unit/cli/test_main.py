@@ -77,6 +77,7 @@ def test_a_command_loads_no_other_command():
         "jobs.watch",
         "lazy_commands",
         "main",
+        "ordering",
         "owner",
         "progress",
         "repeated_options",
