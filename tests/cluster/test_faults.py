@@ -189,7 +189,11 @@ async def test_with_two_of_four_killed_no_block_is_made_until_one_returns_and_th
     site = trial.site
     up, down = ["budapest", "long_beach"], ["cleveland", "zurich_basel"]
     # The job's transactions would be pending too.
-    await trial.stop_job()
+    if (await trial.job_at("budapest"))["state"] != "done":
+        await trial.until_training_with_all("budapest")
+        # A job that is stopped before it has a model fails.
+        await trial.until_round("budapest", 2)
+        await trial.stop_job()
     before = await site.same_head(JOB_S_MAX)
     pids = {org: site.pid(org) for org in up}
     for org in down:
