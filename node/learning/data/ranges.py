@@ -68,7 +68,7 @@ def why_label_is_far(preprocessing: Preprocessing, labels: Floats) -> str:
     if not isinstance(recipe.label, Numeric):
         return ""
     scaling, present = preprocessing.label_scaling, _present(labels)
-    # Such a model works in each series' own scale. Only a series near the smallest unit misleads it.
+    # A model that corrects a naive rule works in each series' own scale, so large values don't mislead it.
     if recipe.naive is not None and len(present) and np.abs(present).mean() > abs(scaling.mean):
         return ""
     return _why_far(recipe, recipe.label, labels, scaling)

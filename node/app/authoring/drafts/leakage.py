@@ -126,7 +126,7 @@ def _determines(column: Input, values: _Array, target: Input, outcome: _Array) -
 
 
 def _best_split(values: _Array, classes: _Array) -> _Array:
-    """Whether each value exceeds the threshold that best separates the largest class, as weeks do a preterm birth."""
+    """Whether each value exceeds the threshold that best separates the largest class from the others."""
     labels = np.unique(classes, return_inverse=True)[1]
     is_largest = labels == np.bincount(labels).argmax()
     thresholds, ranks = np.unique(values, return_inverse=True)

@@ -13,7 +13,7 @@ from node.learning.spec.spans import COUNTER_RANGE, Span, SpanKind, kind_of, len
 
 LAST: Final = Rule(rule="last")
 SEASONS: Final[dict[SpanKind, dict[Span, int]]] = {"seconds": {"1d": 2, "7d": 4, "364d": 1}, "months": {"12mo": 2}}
-"""Each season, and of how many past ones a draft takes lags. A year of 364 days keeps the weekday."""
+"""Each season, and the number of lags that a draft adds for it. A year of 364 days keeps the weekday."""
 WINDOW_STEPS: Final = (3, 10, 30, 400)
 COVERAGE_MIN: Final = 0.5
 """A rule must have a value of its own for this share of the rows."""
