@@ -131,6 +131,10 @@ class Actions:
             logged["outcome"] = "failed"
             self._pages.clear_cache()
             return RedirectResponse(refusal.address, 303)
+        except scoring.NotPredicted as refusal:
+            logged["outcome"] = "failed"
+            finished_uploads = [token for token in finished_uploads if token != refusal.upload]
+            return self._pages.render_page(request, refusal.page, 422)
         except Unconfirmed as unconfirmed:
             logged["outcome"] = "unconfirmed"
             # Keep the uploads for the confirmed submission.
@@ -170,7 +174,7 @@ class Actions:
         if isinstance(outcome, Response):
             return outcome
         if isinstance(outcome, PageData):
-            return self._pages.render(request, outcome.template, outcome.title, outcome.facts)
+            return self._pages.render_page(request, outcome)
         if isinstance(outcome, Outcome):
             logged["transaction"] = outcome.id
             remarks += _unread_notes(request, outcome)

@@ -8,7 +8,7 @@ import asyncio
 import json
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
 from typing import Any
@@ -144,8 +144,11 @@ class Pages:
         self, request: Request, template: str, title: str, facts: Mapping[str, Any], status: int = 200
     ) -> Response:
         """Render an uncached page."""
-        page = PageData(template, title, facts, is_live=False)
-        return self._full_page(request, self._render_content(page, request), status)
+        return self.render_page(request, PageData(template, title, facts), status)
+
+    def render_page(self, request: Request, page: PageData, status: int = 200) -> Response:
+        """Render a page uncached, and without live updates."""
+        return self._full_page(request, self._render_content(replace(page, is_live=False), request), status)
 
     def notice(self, request: Request, status: int, text: str) -> Response:
         """Render an error page, or an error of the API."""

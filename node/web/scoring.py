@@ -1,7 +1,7 @@
 """Predictions for an upload, and for the member's stored data, which only admins may use."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, Final
@@ -10,15 +10,19 @@ from starlette.requests import Request
 from starlette.responses import FileResponse, Response
 
 from node.api import InvalidArgument, Member
+from node.api.shapes import Job
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import latest_record
+from node.base.errors import ExplainedError
 from node.base.sandbox.sandbox import why_not
 from node.base.threads import run_in_thread
 from node.learning.program.catalog import is_builtin
 from node.learning.spec.job import JobSpec
-from node.web.approvals import chosen_rows
+from node.web.approvals import chosen_rows, stored_choices
 from node.web.pages import PageData
+from node.web.permissions import without_paths
+from node.web.remedies import controls_for
 from node.web.row_work import run_worker
 from node.web.sessions import may
 from node.web.staging import StagingDirectory
@@ -27,6 +31,15 @@ CSV_BYTES_MAX: Final = 32 << 20
 """Half of what the client accepts in a reply, which leaves room for JSON's escapes."""
 STEM_CHARACTERS_MAX: Final = 50
 """With four bytes for each, a file name is still short enough."""
+
+
+class NotPredicted(ExplainedError):
+    """A prediction failed. `page` has the error beside the filled-in form, which needs the upload with this token."""
+
+    def __init__(self, page: PageData, upload: str) -> None:
+        super().__init__(page.facts["why"])
+        self.page = page
+        self.upload = upload
 
 
 async def score(
@@ -54,8 +67,7 @@ async def score(
 async def predict(
     request: Request, member: Member, model: str, upload: Path | None = None, stored: str = "", **options: Any
 ) -> PageData:
-    """Predict for the dashboard's form, and keep the file for the user to download."""
-    data = await chosen_rows(member, request, upload, stored)
+    """Predict for the dashboard's form, and keep the file for the user to download. Raises `NotPredicted`."""
     job = await member.jobs.get(model.partition("/")[0])
     spec = JobSpec.from_json(job["recipe"])
     if spec.family.owns_loop:
@@ -63,6 +75,31 @@ async def predict(
         raise InvalidArgument("A training script or Flower app cannot predict here. Download the model instead.")
     if spec.claims_program:
         await _require_runnable(member, job["id"])
+    try:
+        data = await chosen_rows(member, request, upload, stored)
+        return await _predictions(request, member, job, model, data, options)
+    except ExplainedError as error:
+        why = without_paths(request, str(error))
+        facts = {"job": job, "model": model, "why": why, "remedies": controls_for(why, "models.predict_here")}
+        facts |= {"stored": await stored_choices(member, request), "chosen": stored, "options": options}
+        token = ""
+        if upload is not None and not stored:
+            token = request.app.state.uploads.token_of(upload)
+            facts |= {"upload": token, "file": upload.name}
+        # An analyst who gets here has passed the check of its assignment.
+        raise NotPredicted(PageData("predict_again.html", "Predict", facts, is_assigned=True), token) from error
+
+
+async def download(request: Request) -> Response:
+    """The file that `predict` has kept for this user: `/predictions/TOKEN`."""
+    path = request.app.state.uploads.result(request.state.user, request.path_params["token"])
+    request.state.subject = {"file": path.name}
+    return FileResponse(path, filename=path.name)
+
+
+async def _predictions(
+    request: Request, member: Member, job: Job, model: str, data: str, options: Mapping[str, Any]
+) -> PageData:
     if not may(request, "models.score"):
         # A job's name would add the missing codes of this member's approval, which are values from its data.
         model = str((await member.models.file(model)).absolute())
@@ -73,13 +110,6 @@ async def predict(
         token = request.app.state.uploads.keep_result(request.state.user, directory, reply["file"])
         on_failure.pop_all()
     return PageData("predictions.html", "Predictions", {**reply, "job": job, "token": token, "source": Path(data).name})
-
-
-async def download(request: Request) -> Response:
-    """The file that `predict` has kept for this user: `/predictions/TOKEN`."""
-    path = request.app.state.uploads.result(request.state.user, request.path_params["token"])
-    request.state.subject = {"file": path.name}
-    return FileResponse(path, filename=path.name)
 
 
 def _file_name(data: str) -> str:

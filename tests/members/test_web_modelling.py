@@ -272,6 +272,32 @@ async def test_an_analyst_predicts_for_its_upload_only_while_it_is_assigned(tmp_
         assert (await ann.open(link))[0] == 404
 
 
+async def test_a_failed_prediction_keeps_the_model_the_file_and_the_options(tmp_path):
+    async with member_with_rows(tmp_path) as (cluster, _, admin, ann):
+        job, form = await trained(cluster, job_file(tmp_path)), "/do/models.predict_here"
+        wrong, right = await upload(ann, "wrong.csv", "height\n170\n180\n"), await upload(ann, "right.csv", OWN)
+        fields = [("model", f"{job}/1"), ("keep[lines]", "ward"), ("missing[]", "age=777")]
+
+        status, _, page = await ann.open(form, [*fields, ("upload@", wrong), ("threshold", "1=0.2")])
+        typo = (await ann.open(form, [*fields, ("upload@", wrong), ("upload@", right), ("threshold", EVIL)]))[2]
+        corrected = (await ann.open(form, [*fields, ("upload@", right)]))[2]
+        stored = (await admin.open(form, {"model": job, "stored": "m1/patients", "threshold": "often"}))[2]
+
+        assert status == 422
+        assert re.search(r'role="alert">[^<]*\bage\b.*<form method="post" action="/do/models.predict_here"', page, re.S)
+        kept = dict(re.findall(r'name="(model|upload@|threshold)" value="(.*?)"', page))
+        assert kept == {"model": f"{job}/1", "upload@": wrong, "threshold": "1=0.2"}
+        assert re.findall(r'name="(\w+)\[lines\]" rows="2">([^<]+)<', page) == [
+            ("keep", "ward"),
+            ("missing", "age=777"),
+        ]
+        assert ("instead of right.csv" in typo, EVIL in typo, "m1/patients" in typo) == (True, False, False)
+        assert "300 predictions for right.csv" in corrected
+        assert '<option value="m1/patients" selected>' in stored
+        for token in (wrong, right):
+            assert "the upload has expired" in (await ann.open(form, [*fields, ("upload@", token)]))[2]
+
+
 async def test_only_an_admin_scores_a_data_set_through_the_http_api(tmp_path):
     async with member_with_rows(tmp_path) as (cluster, login, _, _):
         job, users = await trained(cluster, job_file(tmp_path)), Users(cluster["m1"].folder)
