@@ -60,6 +60,9 @@ HANDLERS: Mapping[str, Handler] = {
 }
 """The forms that are not a method of the client. They may return a page or a redirect."""
 JOB_PROPOSALS = ("jobs.propose", "jobs.propose_draft", "jobs.continue_from", "jobs.evaluate")
+APPROVALS = ("jobs.approve", "approvals.confirm")
+"""A browser is redirected to the results of these, so that Back and reload don't ask to resubmit the form. The job's
+own page cannot take their place: it lacks some notes of an approval, such as how the data was read."""
 
 
 class Actions:
@@ -83,9 +86,12 @@ class Actions:
         fields = await form_fields(request)
         change = Change(dict(fields).get(KEY), hashlib.sha256(repr((action, fields)).encode()).digest())
         call = partial(self._perform, request, action, [field for field in fields if field[0] != KEY])
-        return await self._reply(request, self._calls.run(request, call, change))
+        redirect_key = change.key if action in APPROVALS else None
+        return await self._reply(request, self._calls.run(request, call, change), redirect_key)
 
-    async def _reply(self, request: Request, call: Awaitable[Response | Running]) -> Response:
+    async def _reply(
+        self, request: Request, call: Awaitable[Response | Running], redirect_key: str | None = None
+    ) -> Response:
         try:
             reply = await call
         except CallRefused as refusal:
@@ -97,8 +103,8 @@ class Actions:
                 "The result is no longer available. Check before you repeat the action.",
             )
         if not isinstance(reply, Running):
-            return reply
-        result = f"{quote(request.scope['path'])}?{urlencode({'call': reply.token})}"
+            return RedirectResponse(_result_address(request, redirect_key), 303) if redirect_key else reply
+        result = _result_address(request, reply.token)
         page = self._pages.render(request, "working.html", "Still working", {"result": result}, 202)
         page.headers["Refresh"] = f"0;url={result}"
         return page
@@ -121,6 +127,7 @@ class Actions:
                 # The form has a salt before it has a document.
                 arguments.pop("salt", None)
             validated = _validated(action, arguments)
+            approved_job = await _job_to_approve(request, action, validated)
             outcome = await perform(request, action, validated, confirmed_digest, remarks, HANDLERS.get(action))
             if action == "jobs.new":
                 # The draft needs its upload until it is proposed.
@@ -198,8 +205,8 @@ class Actions:
             return self._pages.render(request, "outcome.html", "Waiting for a second approver", facts)
         if action in JOB_PROPOSALS:
             return await self._job_decided(request, outcome.id, remarks, is_approval=False)
-        if action == "jobs.approve":
-            return await self._job_decided(request, arguments["job"], remarks, is_approval=True)
+        if approved_job:
+            return await self._job_decided(request, approved_job, remarks, is_approval=True)
         if remarks:
             return self._pages.render(request, "outcome.html", "Done", {"why": "", "remarks": remarks, "back": back})
         return RedirectResponse(back, 303)
@@ -232,6 +239,21 @@ class Actions:
             if name == REQUIRED and group not in arguments:
                 raise InvalidArgument(f"Nothing was changed. Go back, and tick at least one box for the {group}.")
         return arguments
+
+
+def _result_address(request: Request, token: str) -> str:
+    return f"{quote(request.scope['path'])}?{urlencode({'call': token})}"
+
+
+async def _job_to_approve(request: Request, action: str, arguments: Mapping[str, Any]) -> str:
+    """The job that the action would approve, or "". A first approval is listed only until it is confirmed."""
+    if action == "jobs.approve":
+        return str(arguments["job"])
+    if action == "approvals.confirm":
+        for first in await request.app.state.member.approvals.list():
+            if (first["kind"], first["id"]) == ("job", arguments["approval"]):
+                return str(first["subject"])
+    return ""
 
 
 def _unread_notes(request: Request, outcome: Outcome) -> list[str]:

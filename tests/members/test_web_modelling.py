@@ -209,6 +209,39 @@ async def test_proposing_and_approving_say_what_happened_and_who_is_awaited(tmp_
         assert re.search(f'<h1>Approved Predict ill</h1>.*Waiting for: m2</p>.*href="/jobs/{job}"', approved, re.S)
 
 
+async def test_each_page_of_an_approval_can_be_reloaded_and_the_second_approver_sees_the_job(tmp_path):
+    two = {"approvals": {"people": 2}}
+    async with Cluster(1, network="memory", settings=two) as cluster, dashboard(cluster) as (m1, login, _):
+        m1.write_keys()
+        await add_rows(cluster, "m1/patients", STORED, tmp_path)
+        eve = await signed_in(m1, login, "eve", roles=["analyst"])
+        ana, ben = [await signed_in(m1, login, name, roles=["approver"]) for name in ("ana", "ben")]
+        proposed = (await eve.open("/do/jobs.propose_draft", await reviewed(eve) | {"without[]": "ward"}))[2]
+        job = re.search(r'href="/jobs/(\w+)">Open the job', proposed)[1]
+
+        async def send(user, action, fields, key):
+            status, headers, _ = await user.open(f"/do/{action}", fields | {"_key": key})
+            assert (status, headers["Location"]) == (303, f"/do/{action}?call={key}")
+            page, reloaded = [(await user.open(headers["Location"]))[2] for _ in range(2)]
+            assert page == reloaded
+            return page
+
+        async def approve(user, action, fields):
+            review = await send(user, action, fields, "review")
+            seen = re.search(r'name="_seen" value="(\w+)"', review)[1]
+            return review, await send(user, action, fields | {"_seen": seen}, "yes")
+
+        _, first = await approve(ana, "jobs.approve", {"job": job, "data_set": "m1/patients", "missing[]": "age=777"})
+        waiting = re.search(r'name="approval" value="(\w+)"', (await ben.open("/approvals"))[2])[1]
+        review, second = await approve(ben, "approvals.confirm", {"approval": waiting, "_back": "/approvals"})
+
+        assert "<h1>Waiting for a second approver</h1>" in first
+        assert "age=777" in review
+        assert re.search(f'<h1>Approved Predict ill</h1>.*href="/jobs/{job}".*this job trains on', second, re.S)
+        assert (await eve.open("/do/approvals.confirm?call=yes"))[0] == 404
+        assert (await eve.open("/do/approvals.confirm", {"approval": waiting, "_key": "own"}))[0] == 403
+
+
 async def test_only_an_admin_drafts_from_stored_data_or_predicts_for_it(tmp_path):
     async with member_with_rows(tmp_path) as (cluster, _, admin, ann):
         job = await trained(cluster, job_file(tmp_path))

@@ -93,6 +93,7 @@ async def test_a_new_user_goes_from_a_csv_file_to_predictions(practice, open_lin
         await member.page.get_by_role("button", name="Approve", exact=True).click()
         await member.page.get_by_role("heading", name="Approved Predict disease").wait_for()
         await look(member, "approved")
+        assert (await member.page.reload()).request.method == "GET"
         await member.page.get_by_role("link", name="Open the job").click()
         if member is not user:
             await member.page.close()
