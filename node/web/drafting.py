@@ -17,6 +17,7 @@ from starlette.responses import RedirectResponse, Response
 from node.api import InvalidArgument, Member, NotAccepted, Outcome
 from node.api.shapes import Job
 from node.app.authoring.files.jobfile import JobFile, Warn, read_job_file
+from node.app.authoring.files.program_table import names_local_file
 from node.app.jobs.options import options_as_json
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
@@ -201,10 +202,9 @@ def _missing_codes(column: Column) -> list[str]:
 def _document(draft: Draft) -> dict[str, Any]:
     with staged_text(_FILE, draft.text) as file:
         document = {"participants": list(draft.participants), **read_job_file(file)}
-    match document:
-        case {"recipe": {"model": {"file": _}}}:
-            # The review would read that file on the server.
-            raise InvalidArgument("To propose a job with a program's file, use the command line.")
+    if names_local_file(document):
+        # The review would read that file on the server.
+        raise InvalidArgument("To propose a job with a program's file, use the command line.")
     return document
 
 

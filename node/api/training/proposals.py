@@ -34,6 +34,7 @@ from node.api.session import Session, run_in_thread
 from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.jobfile import JobFile, check_document, read_job_file, with_program
 from node.app.authoring.files.pooled_metrics import upgrade_note
+from node.app.authoring.files.program_table import names_local_file
 from node.app.authoring.files.script_features import compatibility_note, require_protocol
 from node.app.folder.settings import Folder
 from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, stage
@@ -88,9 +89,8 @@ def prepare(
 
 async def accept(session: Session, document: Mapping[str, Any], start: Path | None, files: Sequence[Path]) -> Outcome:
     """Validate, stage and publish what `prepare` returned. Raises `ExplainedError`."""
-    match document:
-        case {"recipe": {"model": {"file": _}}}:
-            raise JobFileError("a remote proposal cannot name a file on the server; include the program's `source`")
+    if names_local_file(document):
+        raise JobFileError("a remote proposal cannot name a file on the server; include the program's `source`")
     checked = await run_in_thread(lambda: check_document(_UPLOADED, document))
     job = await run_in_thread(lambda: JobFile.read(_UPLOADED, checked, session.say))
     proposal, protocol = await for_network(session, job, _UPLOADED)

@@ -77,6 +77,14 @@ class ProgramTable(BaseModel):
         return {"kind": "program", **(self.model_extra or {}), **shared, "files": files, **source_fields(source)}
 
 
+def names_local_file(job: Any) -> bool:
+    """Whether `ProgramTable` may read files for this decoded job. A server must refuse such a job from a client."""
+    match job:
+        case {"recipe": {"model": {"file": _}}}:
+            return True
+    return False
+
+
 def expand_files(folder: Path, name: str) -> Iterator[str]:
     """The name itself, or for a folder the names of the files below it that aren't hidden."""
     require_no_output_link(folder / name)

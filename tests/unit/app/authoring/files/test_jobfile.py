@@ -6,6 +6,7 @@ import pytest
 
 from node.app.authoring.files.job_proposal import JobFileError
 from node.app.authoring.files.jobfile import DEADLINE_MS, JobFile, read_proposal, terms_from_file
+from node.app.authoring.files.program_table import names_local_file
 from node.app.jobs.options import options_as_json, options_from_json
 from node.base.ml.ports import LearnerError
 from node.edge.rpc import shapes
@@ -258,3 +259,18 @@ def test_training_settings_for_a_program_with_its_own_loop_get_a_warning(tmp_pat
     _, (warning,) = proposed(tmp_path, {"recipe": OWN_LOOP | {"training": RECIPE["training"]}})
 
     assert "[recipe.training] has no effect" in warning
+
+
+@pytest.mark.parametrize(
+    ("recipe", "expected"),
+    [
+        ({"model": {"kind": "program", "file": "program.py"}}, True),
+        ({"model": {"kind": "logistic", "file": ""}}, True),
+        ({"model": {"file": ["program.py"]}}, True),
+        ({"model": {"kind": "program", "source": "pass"}}, False),
+        ({"model": "file"}, False),
+        ([], False),
+    ],
+)
+def test_a_model_with_any_file_field_names_a_local_file(recipe, expected):
+    assert names_local_file({"recipe": recipe}) == expected
