@@ -206,6 +206,7 @@ async def test_proposing_and_approving_say_what_happened_and_who_is_awaited(tmp_
         assert re.search("<h1>Proposed Predict ill</h1>.*Waiting for: m1, m2</p>", proposed, re.S)
         assert re.findall(r'type="radio" name="_either:age=999" value="(\w+)"', refused) == ["missing", "real"]
         assert "--missing" not in refused
+        assert "Nothing was approved yet. Lepton needs to know how to read your data." in refused
         assert re.search(f'<h1>Approved Predict ill</h1>.*Waiting for: m2</p>.*href="/jobs/{job}"', approved, re.S)
 
 
