@@ -263,7 +263,8 @@ class RangeRunner:
         await asyncio.to_thread(journal.open)
         running = asyncio.create_task(self._run_missing(_Running(range_, count, task, pool, journal, on_item)))
         try:
-            while not running.done():
+            # The last outcomes are not left to `finally`, because a stop could cancel that write.
+            while not running.done() or journal.needs_flush:
                 await asyncio.wait((running,), timeout=FLUSH_S)
                 await _flush(journal)
                 if task.owner != self._org and not await asyncio.to_thread(available_bytes, self._task_store.folder):

@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import json
 import shutil
+import threading
 from itertools import pairwise
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from node.base.types import Digest, OrgId
 from node.base.work import VALUES_FILE, ItemResult, Resources, WorkError
 from node.edge.compute.local import LocalEngine
+from node.engine.tasks import runner
 from node.engine.tasks.documents import REMAINS, Outcome, read_results, write_results
 from node.engine.tasks.items import conclude
 from node.engine.tasks.journal import ItemJournal, read_journal
@@ -159,6 +161,43 @@ async def test_the_neighbours_of_a_hung_item_survive_the_end_and_a_retry_runs_on
     assert (retried["error"], retried["items"], values(retried)) == (None, {"all": 200, "done": 200}, loop(range(200)))
     assert world.runs == [(org, 90, True)]
     await members.until(lambda: not list((members.folder / "ada" / "inputs").iterdir()))
+
+
+async def test_a_stop_while_the_last_item_of_a_range_is_being_stored_keeps_that_item(members, monkeypatch):
+    is_writing, may_write = threading.Event(), threading.Event()
+    flush = ItemJournal.flush
+
+    def slow_flush(journal):
+        if not is_writing.is_set():
+            is_writing.set()
+            may_write.wait()
+        flush(journal)
+
+    class EndsBeforeAFlush(Echo):
+        async def run(self, work, on_result):
+            # The item ends after the runner's periodic look at the journal, and before its look at the range.
+            await has_looked.wait()
+            await super().run(work, on_result)
+
+    async def late_flush(journal):
+        await periodic_flush(journal)
+        has_looked.set()
+        await asyncio.sleep(0.01)
+
+    has_looked, periodic_flush = asyncio.Event(), runner._flush
+    monkeypatch.setattr(runner, "_flush", late_flush)
+    monkeypatch.setattr(ItemJournal, "flush", slow_flush)
+    withdraw(members, "bob")
+    members.start("ada", EndsBeforeAFlush())
+    id_ = members.propose([7], version=2)
+    try:
+        await members.until(is_writing.is_set)
+        members.call("ada", "stop", Stop(id_, ""))
+        end = await members.result(id_)
+    finally:
+        may_write.set()
+
+    assert end["items"] == {"all": 1, "done": 1}
 
 
 @pytest.mark.parametrize("org", ["ada", "bob"])
