@@ -7,15 +7,17 @@ For speed, groups of conditions are combined into one expression that returns th
 three times as fast. If that expression fails, the group is evaluated one condition at a time.
 """
 
+from __future__ import annotations
+
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from node.base.expressions.errors import ExpressionError
 from node.base.expressions.language import Condition, Language, Reader, Value
-from node.base.extras import optional_imports
 
-with optional_imports("cel_expr_python"):
+if TYPE_CHECKING:
     from cel_expr_python import cel
 
 GROUP = 16

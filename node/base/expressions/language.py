@@ -4,10 +4,13 @@ A variable is a boolean, an integer, a string or a list of strings. Its type sta
 so that the cost of an expression is known before it is evaluated.
 """
 
+from __future__ import annotations
+
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from node.base.expressions import allowed
 from node.base.expressions.errors import ExpressionError, Place, Reason
@@ -15,11 +18,13 @@ from node.base.expressions.tokens import first_invalid_character
 from node.base.extras import optional_imports
 
 with optional_imports("cel_expr_python"):
-    from cel_expr_python import cel
     from google.protobuf.any_pb2 import Any as AnyMessage
     from google.protobuf.message import DecodeError
 
     from node._proto.expression_pb2 import Checked
+
+if TYPE_CHECKING:
+    from cel_expr_python import cel
 
 EXPRESSION_CHARACTERS_MAX = 1_000
 BRACES_MAX = 4
@@ -122,13 +127,23 @@ class Language:
             return False
         return True
 
-    def reader(self, names: frozenset[str]) -> "Reader":
+    def reader(self, names: frozenset[str]) -> Reader:
         """A reader for the values of these variables."""
         return Reader(self._environment, {name: self.variables[name] for name in sorted(names)})
 
     @cached_property
     def _environment(self) -> cel.Env:
-        return cel.NewEnv(variables={name: _cel_type(kind) for name, kind in self.variables.items()})
+        # Imported here, because it takes 4 MB, and a network without rules never needs it.
+        with optional_imports("cel_expr_python"):
+            from cel_expr_python import cel
+
+        types = {
+            Boolean: cel.Type.BOOL,
+            Number: cel.Type.INT,
+            Text: cel.Type.STRING,
+            Texts: cel.Type.List(cel.Type.STRING),
+        }
+        return cel.NewEnv(variables={name: types[type(kind)] for name, kind in self.variables.items()})
 
 
 class Reader:
@@ -165,18 +180,6 @@ def _compile_error(output: str, reason: Reason) -> ExpressionError:
         return ExpressionError(reason, output.splitlines()[0] if output else "invalid CEL expression")
     line, column, message = int(position[1]), int(position[2]), position[3]
     return ExpressionError(reason, _NOISE.sub("", message), Place(line, column))
-
-
-def _cel_type(kind: Kind) -> cel.Type:
-    match kind:
-        case Boolean():
-            return cel.Type.BOOL
-        case Number():
-            return cel.Type.INT
-        case Text():
-            return cel.Type.STRING
-        case Texts():
-            return cel.Type.List(cel.Type.STRING)
 
 
 def _size(kind: Kind) -> allowed.Size:
