@@ -60,6 +60,9 @@ def with_verdict(
         return f"{text}. A naive rule does as well or better: see the baselines below."
     if (chance := _CHANCE.get(metric)) is None:
         return f"{text} ({'higher' if maximize else 'lower'} is better)."
-    if value - _MARGIN_ERRORS * (error or 0) > chance:
-        return f"{text}. Guessing scores {chance:g}, and a perfect model 1."
-    return f"{text}. That is not clearly better than guessing, which scores {chance:g}."
+    if value - _MARGIN_ERRORS * (error or 0) <= chance:
+        return f"{text}. That is not clearly better than guessing, which scores {chance:g}."
+    if naive is not None and "last_value" in naive.rules:
+        # Even a useless forecast beats guessing.
+        return f"{text}. The model beats every naive rule: see the baselines below."
+    return f"{text}. Guessing scores {chance:g}, and a perfect model 1."

@@ -30,6 +30,9 @@ SPREAD_RATIO_MAX: Final = 64.0
 SIGN_SHARE_MIN: Final = 0.2
 OUTLIERS_MAX: Final = 2
 """So many of the largest values are no evidence."""
+SMALLEST_UNITS_MIN: Final = 100
+"""A model that corrects a naive rule works in each series' own scale, which is at least the label's smallest unit. Only
+labels of fewer such units can mislead it."""
 
 
 def outside_recipe(recipe: Recipe, rows: Rows) -> dict[str, str]:
@@ -68,9 +71,10 @@ def why_label_is_far(preprocessing: Preprocessing, labels: Floats) -> str:
     if not isinstance(recipe.label, Numeric):
         return ""
     scaling, present = preprocessing.label_scaling, _present(labels)
-    # A model that corrects a naive rule works in each series' own scale, so large values don't mislead it.
-    if recipe.naive is not None and len(present) and np.abs(present).mean() > abs(scaling.mean):
-        return ""
+    if recipe.naive is not None and len(present):
+        least = min(abs(scaling.mean), SMALLEST_UNITS_MIN * recipe.naive.smallest_unit)
+        if np.abs(present).mean() > least:
+            return ""
     return _why_far(recipe, recipe.label, labels, scaling)
 
 

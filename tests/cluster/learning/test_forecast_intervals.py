@@ -126,8 +126,8 @@ def test_evaluation_says_why_a_constant_label_has_no_r_squared():
     assert "too few rows" not in output
 
 
-@pytest.mark.parametrize(("factor", "is_suspect"), [(1000, False), (0.00001, True)])
-def test_only_a_much_smaller_label_gets_a_warning_about_its_unit(factor, is_suspect):
+@pytest.mark.parametrize(("factor", "is_suspect"), [(1000, False), (0.01, False), (0.00001, True)])
+def test_only_a_label_near_the_smallest_unit_gets_a_warning_about_its_unit(factor, is_suspect):
     write("later.csv", factor * walks(6, 4, 100))
     notes = []
 

@@ -274,6 +274,17 @@ def test_draft_follows_a_drifting_series(model):
 
 
 @pytest.mark.tier("release")
+def test_check_says_first_that_a_forecast_beats_the_naive_rules():
+    values = np.arange(400) + np.random.default_rng(0).normal(scale=0.1, size=400)
+    write([{"time": step, "y": round(y, 2)} for step, y in enumerate(values)])
+    run("job", "new", "log.csv", "--label", "y", "--time", "time", "--horizon", 5, "--model", "trees")
+
+    lines = run("job", "check", "job.toml", "--data", "log.csv").stdout.splitlines()
+
+    assert lines[1].endswith("The model beats every naive rule: see the baselines below.")
+
+
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("model", ["linear", "trees"])
 def test_draft_keeps_its_level_after_a_gap(model):
     rows = [{"time": step, "y": 2000 - step + step % 3} for step in range(700)]
