@@ -57,7 +57,9 @@ def with_verdict(
 ) -> str:
     """Complete the sentence `text`, which gives a score, and say whether that score is good."""
     if naive is not None and naive.verdict:
-        return f"{text}. A naive rule does as well or better: see the baselines below."
+        steps = [title for title, scores in naive.steps.items() if scores.unbeaten]
+        where = "" if naive.unbeaten else f" at the {' and the '.join(steps)}"
+        return f"{text}. A naive rule does as well or better{where}: see the baselines below."
     if (chance := _CHANCE.get(metric)) is None:
         return f"{text} ({'higher' if maximize else 'lower'} is better)."
     if value - _MARGIN_ERRORS * (error or 0) <= chance:

@@ -185,7 +185,8 @@ class History(StrictModel):
     """The rule whose forecast the model corrects. Needs `every_step` and a numeric label. Not for programs.
 
     The target and the label's features are differences from the rule's value, divided by the series' scale: the
-    rule's mean absolute error so far, plus `smallest_unit`. Unless the job is private, it is also the row's weight.
+    rule's mean absolute error so far, or its recent one if that is less, plus `smallest_unit`. Unless the job is
+    private, it is also the row's weight.
     """
 
     def steps_to(self, horizon: Span) -> int:

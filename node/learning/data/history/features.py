@@ -9,7 +9,7 @@ import numpy as np
 from node.base.ml.ports import LearnerError
 from node.learning.data.advice import rows_have
 from node.learning.data.arrays import Codes, Floats
-from node.learning.data.history.rules import forecast_by, past_errors
+from node.learning.data.history.rules import forecast_by, past_errors, scales_from
 from node.learning.data.history.series import Lead, Series
 from node.learning.data.history.steps import drawn_steps, leads_of, shortest_steps
 from node.learning.data.rows import MISSING, Rows, flags_of, transformed, untransformed
@@ -133,7 +133,7 @@ def _lead_and_implied(
     return lead, {
         "step": numbers,
         "start": forecast_by(series, naive, known, lead),
-        "scale": np.nan_to_num(series.rolling("mean", np.abs(errors), None, lead)) + naive.smallest_unit,
+        "scale": scales_from(series, naive, errors, recipe.history.step, recipe.horizon, lead),
         "error": series.last(errors, lead),
     }
 

@@ -8,7 +8,7 @@ import numpy as np
 
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.history.series import Lead, Series
-from node.learning.spec.history import Rule
+from node.learning.spec.history import Naive, Rule
 from node.learning.spec.spans import COUNTER_RANGE, Span, SpanKind, kind_of, length_of, span_of
 
 LAST: Final = Rule(rule="last")
@@ -17,6 +17,9 @@ SEASONS: Final[dict[SpanKind, dict[Span, int]]] = {"seconds": {"1d": 2, "7d": 4,
 WINDOW_STEPS: Final = (3, 10, 30, 400)
 COVERAGE_MIN: Final = 0.5
 """A rule must have a value of its own for this share of the rows."""
+RECENT_CYCLES: Final = 3
+"""The rule's recent errors are those of this many horizons or seasons, whichever is longer."""
+CYCLE_STEPS_MIN: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +55,21 @@ def past_errors(series: Series, rule: Rule, values: Floats, step: Span, horizon:
     """The rule's error in each row, a horizon ahead. In a series that is still too short for that, one step ahead."""
     distant = forecast_by(series, rule, values, horizon)
     return values - np.where(np.isnan(distant), forecast_by(series, rule, values, step), distant)
+
+
+def scales_from(series: Series, naive: Naive, errors: Floats, step: Span, horizon: Span, lead: Lead) -> Floats:
+    """Each row's scale, from the rule's `past_errors`.
+
+    The model's noise grows with the scale, so it must fall when a series dies down. It rises only slowly, so that one
+    burst doesn't enlarge all later corrections.
+    """
+    season = length_of(naive.span) if naive.span is not None and naive.rule == "seasonal" else 0
+    cycle = max(length_of(horizon), season, CYCLE_STEPS_MIN * length_of(step))
+    # A plain length, because a multiple of the longest span cannot be written with a unit.
+    window = min(RECENT_CYCLES * cycle, COUNTER_RANGE[1])
+    overall = series.rolling("mean", np.abs(errors), None, lead)
+    recent = series.rolling("mean", np.abs(errors), window, lead)
+    return np.nan_to_num(np.fmin(overall, recent)) + naive.smallest_unit
 
 
 def best_rules(

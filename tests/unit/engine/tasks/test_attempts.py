@@ -12,12 +12,12 @@ import pytest
 from node.base.types import Digest, OrgId
 from node.base.work import VALUES_FILE, ItemResult, Resources, WorkError
 from node.edge.compute.local import LocalEngine
-from node.engine.tasks import runner
 from node.engine.tasks.documents import REMAINS, Outcome, read_results, write_results
 from node.engine.tasks.items import conclude
 from node.engine.tasks.journal import ItemJournal, read_journal
 from node.engine.tasks.logs import read_logs
 from node.engine.tasks.requests import TaskResult
+from node.engine.tasks.runner import _flush
 from node.ledger.contracts import tasks
 from node.ledger.contracts.resources import RESOURCES, Amount, Offer
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
@@ -180,12 +180,12 @@ async def test_a_stop_while_the_last_item_of_a_range_is_being_stored_keeps_that_
             await super().run(work, on_result)
 
     async def late_flush(journal):
-        await periodic_flush(journal)
+        await _flush(journal)
         has_looked.set()
         await asyncio.sleep(0.01)
 
-    has_looked, periodic_flush = asyncio.Event(), runner._flush
-    monkeypatch.setattr(runner, "_flush", late_flush)
+    has_looked = asyncio.Event()
+    monkeypatch.setattr("node.engine.tasks.runner._flush", late_flush)
     monkeypatch.setattr(ItemJournal, "flush", slow_flush)
     withdraw(members, "bob")
     members.start("ada", EndsBeforeAFlush())

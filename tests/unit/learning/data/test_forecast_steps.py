@@ -71,10 +71,10 @@ def naive_forecast(rule, series, time, step):
 
 
 def past_errors(rule, series, until):
-    errors = []
+    errors = {}
     for time in sorted(t for t in series if min(series) < t <= until):
         step = HORIZON if time - min(series) >= HORIZON else 1
-        errors.append(series[time] - naive_forecast(rule, series, time, step))
+        errors[time] = series[time] - naive_forecast(rule, series, time, step)
     return errors
 
 
@@ -93,7 +93,9 @@ def test_inputs_and_targets_match_their_definitions(read, rule, seed):
         step = int(rows.numeric["y_step"][row])
         start = naive_forecast(rule, series, time, step)
         errors = past_errors(rule, series, time - step)
-        scale = fmean(map(abs, errors or [0])) + 0.5
+        overall = fmean(map(abs, errors.values() or [0]))
+        recent = [abs(error) for t, error in errors.items() if t > time - step - 3 * HORIZON]
+        scale = min(overall, fmean(recent or [overall])) + 0.5
         levels = {
             "y_last": naive_forecast({"rule": "last"}, series, time, step),
             "y_recent_2": series.get(time - step - 2, np.nan),
@@ -101,9 +103,19 @@ def test_inputs_and_targets_match_their_definitions(read, rule, seed):
             "y_mean_6": fmean([v for t, v in series.items() if time - step - 6 < t <= time - step] or [np.nan]),
         }
         expected = {name: (value - start) / scale for name, value in levels.items()}
-        expected |= {"y_start": start, "y_scale": scale, "y_error": errors[-1] / scale if errors else np.nan}
+        expected |= {"y_start": start, "y_scale": scale, "y_error": errors[max(errors)] / scale if errors else np.nan}
         assert_allclose([rows.numeric[name][row] for name in expected], list(expected.values()), atol=1e-12)
         assert_allclose(targets[row], (label - start) / scale)
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_scale_of_a_series_that_has_ended_is_the_smallest_unit(read, rule):
+    values = [*np.random.default_rng(0).integers(100, size=100), *[0] * 40]
+
+    scales = read(recipe_of(rule), [("a", time, value) for time, value in enumerate(values)]).numeric["y_scale"]
+
+    assert scales[-50] > 10
+    assert scales[-1] == pytest.approx(0.5)
 
 
 def test_step_depends_only_on_the_seed_the_group_and_the_time(read):
