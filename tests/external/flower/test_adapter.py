@@ -6,6 +6,7 @@ import socket
 import textwrap
 import tomllib
 import traceback
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -15,6 +16,7 @@ from torch import nn
 
 from node.app.authoring.drafts.flower import draft_flower
 from node.app.authoring.files.jobfile import JobFile, read_proposal
+from node.app.jobs.proposal import build_start, for_ledger
 from node.base.codec import decode
 from node.base.ml.ports import LearnerError
 from node.learning.data.rows import PARTITION_VARIABLE
@@ -300,10 +302,12 @@ def test_a_changed_integer_array_is_rejected():
         model.assign({"weight": np.ones(2), "counts": np.ones(2, np.int64)})
 
 
-def test_a_large_model_is_proposed_with_12_bits_and_the_default_max_update(draft):
+def test_a_large_model_is_proposed_with_12_bits_and_the_default_max_update(draft, tmp_path):
     file = draft("FedAvg().start(grid, ArrayRecord([np.zeros(2_500_001, np.float32)]))")
+    proposal = read_proposal(file, count=4, protocol=7)
+    start = build_start(proposal.terms.recipe, tmp_path, file.parent, 7)
 
-    _, payload = read_proposal(file, count=4, protocol=7).call(7)
+    _, payload = replace(proposal, terms=for_ledger(proposal.terms, start, 7)).call(7)
 
     options = parse_options(decode(ProposeJob, payload).named, 7)
     assert (options.rotates, options.aggregation.bits, options.aggregation.max_update_billionths) == (True, 12, 4e9)

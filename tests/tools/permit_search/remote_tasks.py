@@ -54,7 +54,8 @@ class RunOracle(Oracle):
             self.proposals.append(call)
 
     def served(self, card, ask, message):
-        require(False, f"{card.body.org} got an answer to {ask.kind}")
+        # Members periodically ask each other to dial back, and the answer has only the asker's own addresses.
+        require(ask.kind == "ReachRequest", f"{card.body.org} got an answer to {ask.kind}")
 
     def run_program(self, work, _item):
         self.world.judge("a task's item", partial(self._read, work.config["task"], work.data.read_text()))
