@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
+from itertools import count
 
 import psutil
 import pytest
@@ -92,7 +93,8 @@ async def admit(site, tools, org, members):
 async def test_two_members_behind_a_proxy_join_and_contribute_to_a_secure_job(site, tools, secure_job):
     passphrase, credentials = site.root / "passphrase", site.root / "credentials"
     write_atomically(passphrase, b"several words\n", mode=0o600)
-    for port, org in enumerate(site.orgs, 7400):
+    # A member that invites also takes the next port.
+    for org, port in zip(site.orgs, count(7400, 2)):
         listen = f"{PUBLIC if org in OPEN else '127.0.0.1'}:{port}"
         options = ["--listen", listen, "--address", f"{org}.test:{port}", "--passphrase-file", passphrase]
         tools.lepton("--dir", site.folder(org), "init", "--org", org, *options)
