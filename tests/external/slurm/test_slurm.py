@@ -173,6 +173,8 @@ async def test_a_script_on_two_ranks_waits_in_the_queue_and_resumes_after_the_wa
             "the second batch job",
             120,
         )
+        # Slurm lists a job as COMPLETING until its last process has exited.
+        await until(lambda: not slurm.jobs("COMPLETING"))
         assert slurm.jobs("TIMEOUT") == ["1"]
         (outputs / "pause").unlink()
         slurm.release_queue()
