@@ -160,7 +160,8 @@ def _install_oldest(home: Path, bounds: list[str]) -> None:
         shutil.copytree(torch.locate_file(name), packages / name, copy_function=_link_or_copy)
     requirements = map(Requirement, torch.requires)
     needed = [str(one) for one in requirements if one.marker is None or one.marker.evaluate({"extra": ""})]
-    subprocess.run([*install, *needed], check=True)
+    # The tests of scripts/environment.py run pip.
+    subprocess.run([*install, *needed, "pip"], check=True)
 
 
 def _project_with(name: str, *lock_names: str) -> list[str]:
