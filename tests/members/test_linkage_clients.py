@@ -15,6 +15,7 @@ from node.cli.main import lepton
 from node.edge.rpc import AWAITS_SECOND
 from node.edge.rpc.actor import Actor, acting_as
 from node.testing.cluster import Cluster
+from node.web import pages
 from node.web.notifications.events import current_events
 from tests.members.test_two_approvers import events
 from tests.members.test_web import EVIL, dashboard
@@ -106,6 +107,8 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
 async def test_two_approvers_use_the_dashboard_and_the_api_and_others_see_no_result(tmp_path, monkeypatch):
     # Each review and each attempt would start a worker process.
     monkeypatch.setattr(LinkageWorker, "request", inline_request)
+    # The linkage can finish while the page of its proposal is still cached.
+    monkeypatch.setattr(pages, "FRESH_S", 0)
     settings = {"approvals": {"people": 2}}
     async with (
         Cluster(2, network="memory", settings=settings) as cluster,
