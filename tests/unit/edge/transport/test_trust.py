@@ -62,16 +62,16 @@ def messages(body) -> Frame:
     return Frame(messages=Messages(bodies=[body]))
 
 
-async def lonely(parties):
+async def lonely(parties, **options):
     """Member a, whose ledger names b and c, neither of which runs."""
-    a = await parties.start("a", handshake_grace_s=0.2)
+    a = await parties.start("a", **options)
     a.members.accepted |= {B: (parties.secret("b").certificate,), C: (parties.secret("c").certificate,)}
     a.transport.recheck()
     return a
 
 
 async def test_no_certificate_is_refused_in_the_handshake_and_counted(parties, chain):
-    a = await lonely(parties)
+    a = await lonely(parties, handshake_grace_s=0.2)
 
     async with raw_call(a, chain) as call:
         code, _ = await status_of(call)
@@ -82,7 +82,7 @@ async def test_no_certificate_is_refused_in_the_handshake_and_counted(parties, c
 
 
 async def test_a_strangers_certificate_is_refused_in_the_handshake_and_counted(parties, chain):
-    a = await lonely(parties)
+    a = await lonely(parties, handshake_grace_s=0.2)
 
     async with raw_call(a, chain, secret=make_tls_secret(B)) as call:
         code, words = await status_of(call)
