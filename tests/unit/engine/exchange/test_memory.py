@@ -30,8 +30,6 @@ def without_collector():
 async def settle():
     # A worker thread still refers to its function and arguments for a moment after it has delivered the result.
     await asyncio.get_running_loop().shutdown_default_executor()
-    for _ in range(20):
-        await asyncio.sleep(0)
 
 
 class SlowDisk(File):
