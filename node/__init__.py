@@ -9,7 +9,7 @@ import sys
 
 from node.base.earlier_paths import AliasImporter
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 sys.meta_path.insert(0, AliasImporter())
 

@@ -11,7 +11,7 @@ from node.base.codec import encode, versioned
 from node.base.crypto import digest
 from node.base.names import Digest, Height, OrgId, PublicKey, Signature
 
-PROTOCOL_VERSION = 7
+PROTOCOL_VERSION = 8
 """The latest version of the ledger's rules, at which new networks start. See `node.ledger.protocol`."""
 
 CEL_VERSION = "0.1.3"

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from node import __version__
 from node.api import NotAccepted, Outcome
 from node.api.network import Network
 from node.app.daemon.queries.membership import read_membership
@@ -69,7 +70,7 @@ class Voter:
 
     async def status(self):
         peers = [{"org": "bob", "software": self.software}]
-        return {"protocol": protocol.in_force(self.society.state), "version": "0.8.0", "peers": peers}
+        return {"protocol": protocol.in_force(self.society.state), "version": __version__, "peers": peers}
 
     async def query(self, topic):
         return read_membership(self.society.state)
@@ -84,21 +85,23 @@ class Voter:
     [
         (1, "0.5.0", None, None, 4, False),
         (1, "0.6.0", None, None, 5, False),
-        (1, None, None, None, 7, False),
+        (1, None, None, None, protocol.LATEST, False),
         (1, "0.1.0", None, None, 2, False),
         (1, None, 2, None, 2, False),
         (1, "0.5.0", None, 2, 2, False),
         (1, "0.1.0", 2, 3, 3, True),
         (2, "0.6.0", 99, None, 5, False),
-        (2, "0.1.0", None, None, 7, True),
+        (2, "0.1.0", None, None, protocol.LATEST, True),
         (2, "0.4.0", None, None, 3, False),
-        (3, "0.4.0", None, None, 7, True),
+        (3, "0.4.0", None, None, protocol.LATEST, True),
         (3, "0.5.0", None, None, 4, False),
-        (4, "0.5.0", None, None, 7, True),
-        (5, "0.6.0", None, None, 7, True),
+        (4, "0.5.0", None, None, protocol.LATEST, True),
+        (5, "0.6.0", None, None, protocol.LATEST, True),
         (5, "0.7.0", None, None, 6, False),
-        (6, "0.7.0", None, None, 7, True),
+        (6, "0.7.0", None, None, protocol.LATEST, True),
         (6, "0.8.0", None, None, 7, False),
+        (7, "0.8.0", None, None, protocol.LATEST, True),
+        (7, __version__, None, None, protocol.LATEST, False),
     ],
 )
 def test_the_vote_does_not_split_a_network_with_two_releases(current, software, open_motion, to, voted, is_warned):

@@ -492,7 +492,8 @@ def test_an_unrecognized_peer_version_counts_as_vulnerable_and_is_not_quoted(sof
 
 
 VOTE = "vote for it: lepton network upgrade"
-THEN_VOTE = f"Lepton 0.8.0 or later, because older releases stop voting and training after the upgrade; then {VOTE}"
+REQUIRED = f"Lepton {PROTOCOL_RELEASE} or later"
+THEN_VOTE = f"{REQUIRED}, because older releases stop voting and training after the upgrade; then {VOTE}"
 
 
 @pytest.mark.parametrize(
@@ -500,10 +501,10 @@ THEN_VOTE = f"Lepton 0.8.0 or later, because older releases stop voting and trai
     [
         (HEALTHY, VOTE),
         (peers(bob={"software": "0.10.0"}), VOTE),
-        (peers(bob={"software": "0.7.0"}, dot={"software": "0.7.0"}), f"wait for bob, dot to run {THEN_VOTE}"),
+        (peers(bob={"software": "0.8.0"}, dot={"software": "0.7.0"}), f"wait for bob, dot to run {THEN_VOTE}"),
         (daemon(version="0.1.0"), f"wait for ada to run {THEN_VOTE}"),
         (gone("cid", software=None), f"check that cid (offline) will run {THEN_VOTE}"),
-        (replace(HEALTHY, daemon=None), f"once every member runs Lepton 0.8.0 or later, {VOTE}"),
+        (replace(HEALTHY, daemon=None), f"once every member runs {REQUIRED}, {VOTE}"),
     ],
 )
 def test_the_advice_on_a_protocol_upgrade_depends_on_the_members_versions(seen, advice):
@@ -521,7 +522,7 @@ def test_a_peer_with_0_5_is_warned_only_of_its_own_vulnerability():
 
 
 def test_a_new_protocol_version_names_its_release():
-    assert (LATEST, PROTOCOL_RELEASE) == (7, "0.8.0"), "update RELEASES together with PROTOCOL_VERSION"
+    assert (LATEST, PROTOCOL_RELEASE) == (8, "0.9.0"), "update RELEASES together with PROTOCOL_VERSION"
 
 
 @pytest.mark.parametrize(("software", "is_before_0_4"), [("0.1.0", True), ("0.4.0", False)])
@@ -529,6 +530,6 @@ def test_at_protocol_3_only_releases_before_0_4_are_left_behind(software, is_bef
     findings = examine(replace(peers(bob={"software": software}), ledger=replace(LEDGER, protocol=3)))
 
     text = "\n".join(f"{found.says}: {found.advice}" for found in findings)
-    assert "version 7 is pending (votes: none). Until then, studies cannot continue without an owner" in text
+    assert f"version {LATEST} is pending (votes: none). Until then, studies cannot continue without an owner" in text
     assert "withdrawals can be lost" in text
     assert ("cannot vote or train: bob" in text, "unapproved code" in text) == (is_before_0_4, is_before_0_4)
