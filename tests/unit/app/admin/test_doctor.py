@@ -16,7 +16,7 @@ from node.app.folder.settings import Folder, Settings, write_settings
 from node.app.text.timestamps import DAY_MS
 from node.base.types import OrgId
 from node.ledger.contracts.membership import Revoke, State, Suspend, card_of, certificates_of, fingerprint
-from node.ledger.protocol import LATEST
+from node.ledger.protocol import LATEST, RELEASES
 from tests.tools.society import Society
 
 NOW_MS = 1_800_000_000_000
@@ -492,6 +492,7 @@ def test_an_unrecognized_peer_version_counts_as_vulnerable_and_is_not_quoted(sof
 
 
 VOTE = "vote for it: lepton network upgrade"
+PREVIOUS = RELEASES[LATEST - 1]
 REQUIRED = f"Lepton {PROTOCOL_RELEASE} or later"
 THEN_VOTE = f"{REQUIRED}, because older releases stop voting and training after the upgrade; then {VOTE}"
 
@@ -501,7 +502,7 @@ THEN_VOTE = f"{REQUIRED}, because older releases stop voting and training after 
     [
         (HEALTHY, VOTE),
         (peers(bob={"software": "0.10.0"}), VOTE),
-        (peers(bob={"software": "0.8.0"}, dot={"software": "0.7.0"}), f"wait for bob, dot to run {THEN_VOTE}"),
+        (peers(bob={"software": PREVIOUS}, dot={"software": PREVIOUS}), f"wait for bob, dot to run {THEN_VOTE}"),
         (daemon(version="0.1.0"), f"wait for ada to run {THEN_VOTE}"),
         (gone("cid", software=None), f"check that cid (offline) will run {THEN_VOTE}"),
         (replace(HEALTHY, daemon=None), f"once every member runs {REQUIRED}, {VOTE}"),
