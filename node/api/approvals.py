@@ -1,7 +1,7 @@
 """Approvals that wait for a second person."""
 
 import builtins
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from typing import TypedDict
 
 from node.api.errors import InvalidArgument
@@ -11,7 +11,8 @@ from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.text.timestamps import iso
-from node.base.messages import Message
+from node.base.findings.acceptance import ACCEPTED, FindingError, accepting, how_to_accept, is_accepted, unaccepted
+from node.base.messages import Message, without_label
 from node.edge.rpc import Outcome, topics
 
 
@@ -55,17 +56,26 @@ class Approvals:
         """List the decisions that wait for a second approver, oldest first."""
         return [_document(first) for first in await self._waiting()]
 
-    async def confirm(self, approval: str, *, comment: str = "") -> Outcome:
+    async def confirm(self, approval: str, *, comment: str = "", accept: Sequence[str] = ()) -> Outcome:
         """Approve exactly what the first approver did, after confirmation. `comment` goes to the audit trail.
 
+        `accept` must have the findings that the first approver has accepted. See docs/findings.md.
+
         Raises:
+            FindingError: The first approver has accepted a finding that `accept` lacks.
             DaemonRefused: You proposed it, or its data has changed since.
         """
+        first = await self._find(approval)
+        with accepting(accept):
+            _require_same_acceptances(first)
+        with accepting(first.decision.accepted):
+            return await self._confirm(first, comment)
+
+    async def _confirm(self, first: FirstApproval, comment: str) -> Outcome:
         # Imported lazily: listing the approvals needs no statistics code.
         from node.api.reviews.questions import second_review
         from node.api.study.text import WITHOUT_ALLOWED
 
-        first = await self._find(approval)
         notes = (*(f"{label}: {text}" for label, text in described(_document(first))), *first.notes)
         notes += await self._warnings(first.decision)
         allows_without = WITHOUT_ALLOWED in notes
@@ -180,6 +190,20 @@ class Approvals:
         from node.api.tasks import Tasks
 
         return Tasks(self._session).release(task)
+
+
+def _require_same_acceptances(first: FirstApproval) -> None:
+    missing = [acceptance for acceptance in first.decision.accepted if not is_accepted(acceptance, ACCEPTED.get())]
+    if not missing:
+        return
+    reason = Message.error(
+        "accepted-by-first",
+        "{first} has accepted {findings}, and both approvers must",
+        first=first.name,
+        findings=", ".join(missing),
+    )
+    causes = [without_label(note) for note in unaccepted(first.notes, ACCEPTED.get())]
+    raise FindingError(Message("\n").join([reason, *causes, how_to_accept(missing)]))
 
 
 def described(waiting: WaitingApproval) -> list[tuple[str, str]]:

@@ -5,6 +5,7 @@ OperatorError            a call to the daemon failed
 ├── DaemonRefused        the daemon refused the call
 └── NotAccepted          the transaction was refused, or is not in a block yet
 InvalidArgument          an argument is invalid
+FindingError             a finding has stopped the call before it acted; see docs/findings.md
 DatabaseError            a database source cannot be reached, or its SQL query failed
 QueryPending             a statistical query has not finished yet
 QueryFailed              a statistical query ended without a result
@@ -24,6 +25,7 @@ EXCEPTION_MODULES: Final = {
     "AnalyticsError": "node.analytics.errors",
     "DaemonRefused": "node.edge.rpc",
     "DaemonUnreachable": "node.edge.rpc",
+    "FindingError": "node.base.findings.acceptance",
     "Forbidden": "node.api.remote.errors",
     "InvalidArgument": "node.api.errors",
     "JobFileError": "node.app.authoring.files.jobfile",

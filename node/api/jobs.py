@@ -22,6 +22,7 @@ from node.app.authoring.files.jobfile import JobFile, terms_from_file
 from node.app.authoring.files.protection_tables import UPGRADE
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
+from node.base.findings.acceptance import accepting
 from node.base.read_hints import code_hints, header_hints
 from node.edge.rpc import Outcome
 from node.learning.spec.families import DRAFTABLE, LINEAR, TABULAR
@@ -361,6 +362,7 @@ class Jobs:
         *,
         data_set: str = "",
         basis: str = "",
+        accept: Sequence[str] = (),
         accept_range: Sequence[str] = (),
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
@@ -383,6 +385,7 @@ class Jobs:
                 or copied unencrypted to `data/` if the vault cannot hold it, as on macOS.
             data_set: A data set in the vault to train on, instead of `data`.
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
             accept_range: Names of columns to allow even though most of their values are outside the job's range.
             missing: Codes that mean missing in this member's table, each as `COLUMN=CODE`.
             real: Values that only look like such codes, each as `COLUMN=VALUE`.
@@ -416,9 +419,10 @@ class Jobs:
             from node.api.reviews.questions import confirm_job
 
             details = await session.client.job(id_)
-            await confirm_job(session, details, data, data_set, environment, grant_id, site_arguments)
+            with accepting(accept):
+                await confirm_job(session, details, data, data_set, environment, grant_id, site_arguments)
         await fetch_shared_files(session, id_)
-        with commenting(comment), ExitStack() as stack:
+        with accepting(accept), commenting(comment), ExitStack() as stack:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
             readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
             rows = await run_in_thread(lambda: stack.enter_context(readable))

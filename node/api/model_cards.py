@@ -113,7 +113,7 @@ def agreement_warnings(ledger: Readable, record: JobRecord) -> list[str]:
             continue
         terms = access.grant_terms(ledger, use.used.basis)
         if terms is not None and terms.agreement != use.request.agreement:
-            warning = Message.warning(
+            warning = Message.finding(
                 "card-agreement-not-applied",
                 "The card lists agreement {id} for {data}, because {org}'s request named it. The owner granted access "
                 "outside that agreement, so tell the card's readers that it did not apply.",

@@ -82,7 +82,7 @@ class _View:
             return
         with suppress(*MALFORMED):
             if self._limit.is_exceeded_by(item.permit):
-                yield Message.warning(
+                yield Message.finding(
                     "grant-exceeds-agreements",
                     "No agreement limits or ends this grant, although you have signed one with its recipient. End it "
                     "with `{lepton permit stop} {id}`, or keep it with `{lepton permit confirm} {id}` and "

@@ -279,7 +279,7 @@ async def sandbox_warnings(session: Session) -> list[str]:
         failure = await session.client.sandbox_failure()
     if failure is None:
         return []
-    warning = Message.warning(
+    warning = Message.finding(
         "offer-without-sandbox",
         "this machine has no sandbox ({reason}), so built-in tasks parse other members' files in a process that can "
         "read your keys. To prevent that, {fix}, or run: {lepton resource offer} --end",

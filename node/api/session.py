@@ -17,7 +17,8 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, Settings, read_settings, refuse_drill
 from node.base.codec import encode
-from node.base.messages import Message, has_code
+from node.base.findings.acceptance import require_accepted
+from node.base.messages import Message, has_code, is_detail
 from node.base.output_links import require_no_output_link
 from node.base.read_hints import DOUBTFUL
 from node.base.threads import run_in_thread as run_in_thread
@@ -116,8 +117,9 @@ def progress_counter(progress: Progress, total: int) -> Callable[[int], None]:
 
 
 def warn(message: str) -> None:
-    """The default `say` callback, which issues a Python warning."""
-    warnings.warn(message, stacklevel=2)
+    """The default `say` callback, which issues a Python warning for every note except details."""
+    if not is_detail(message):
+        warnings.warn(message, stacklevel=2)
 
 
 @dataclass(frozen=True)
@@ -150,7 +152,13 @@ class Session:
             await client.__aexit__(None, None, None)
 
     def confirm(self, question: Question) -> None:
-        """Ask the caller, who raises to cancel. A question that publishes also says who else will read it."""
+        """Ask the caller, who raises to cancel. A question that publishes also says who else will read it.
+
+        Raises `FindingError` if one of its notes stops the act, so that no answer can take the place of an acceptance.
+        """
+        require_accepted(question.notes)
+        if question.review is not None:
+            require_accepted(question.review.warnings)
         if question.rows or question.parties:
             for note in self.readers_notes(question.parties):
                 question = _with_readers(question, note)

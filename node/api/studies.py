@@ -27,6 +27,7 @@ from node.api.study.consent import give_consent, require_consent_possible, submi
 from node.api.study.refresh import TIMEOUT_S, refresh
 from node.app.authoring.files.about_table import why_not_proposed
 from node.app.text.open_studies import OPEN
+from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.read_hints import header_hints
 from node.base.types import OrgId
@@ -173,6 +174,7 @@ class Studies:
         trim_cohorts: bool | None = None,
         include: Sequence[str] = (),
         allow_without_me: bool = False,
+        accept: Sequence[str] = (),
         accept_exact: bool = False,
         follow: bool = False,
         comment: str = "",
@@ -201,6 +203,7 @@ class Studies:
             include: Columns that an earlier approval omitted, and that queries may now use.
             allow_without_me: Permanently allow the other owners to query the same tables without this member.
                 Comparing the results reveals its sums, which can be a single row's values. Needs protocol version 4.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
             accept_exact: Accept that the analysts could compute individual values. An exact study requires it.
             follow: Let the daemon approve refreshes of an exact study by itself, with later versions of this data
                 set. Comparing versions reveals the changed rows. See docs/monthly.md.
@@ -236,8 +239,8 @@ class Studies:
             if review["problems"]:
                 problems = Message("\n").join(review["problems"])
                 raise DaemonRefused(await naming_study(self._session, problems, details["id"]))
-            await confirm_study(self._session, details, review, allow_without_me=allow_without_me)
-            with commenting(comment):
+            with accepting(accept), commenting(comment):
+                await confirm_study(self._session, details, review, allow_without_me=allow_without_me)
                 outcome = accepted(await submit())
         if allow_without_me and (consent := await submit_consent(self._session, details)).code == AWAITS_SECOND:
             return replace(outcome, notes=(*outcome.notes, consent.reason))

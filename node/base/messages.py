@@ -12,6 +12,9 @@ from functools import cache
 from string import Formatter
 from typing import Final, Literal, Self
 
+from node.base.findings.catalog import DECLARATIONS
+from node.base.findings.declaration import Outcome
+
 Severity = Literal["error", "warning", "note"]
 Kind = Severity | Literal["text", "label", "field", "remedy", "option", "command"]
 """What a part of a message is. A `remedy` is an option with a value, and an `option` leaves the value to the reader."""
@@ -76,8 +79,13 @@ class Message(str):
         return cls(*_fill(template, fields), kind="error", name=code)
 
     @classmethod
-    def warning(cls, code: str, template: str, /, **fields: object) -> str:
-        """A risk that the reader must not overlook. Its text starts with a label that says so."""
+    def finding(cls, code: str, template: str, /, **fields: object) -> str:
+        """What Lepton has found. Its code is declared in `node.base.findings`, with the outcome.
+
+        Unless it is a repair or a detail, it is a warning, whose text starts with a label that says so.
+        """
+        if DECLARATIONS[code].outcome in (Outcome.REPAIRS, Outcome.DETAIL):
+            return cls.note(code, template, **fields)
         return cls(cls(_WARNING_LABEL, kind="label"), *_fill(template, fields), kind="warning", name=code)
 
     @classmethod
@@ -135,6 +143,12 @@ class Message(str):
         return next((severity for severity in SEVERITIES if severity == kind), "note")
 
     @property
+    def outcome(self) -> Outcome | None:
+        """What Lepton does about this finding. None if the message is not a declared finding."""
+        declaration = DECLARATIONS.get(self.code)
+        return None if declaration is None else declaration.outcome
+
+    @property
     def fields(self) -> dict[str, "Message"]:
         """The values that belong to the code, as the text shows them."""
         parts = self._main.parts if self.findings else ()
@@ -185,6 +199,11 @@ def plain(text: str) -> str:
 def is_warning(text: str) -> bool:
     """Whether a note is a warning. Plain text never is, whatever it says."""
     return Message(text).severity == "warning"
+
+
+def is_detail(text: str) -> bool:
+    """Whether a note is shown only on request."""
+    return Message(text).outcome is Outcome.DETAIL
 
 
 def has_code(text: str, *codes: str) -> bool:

@@ -38,7 +38,7 @@ _OPPOSITES = {ALL_ROWS: VISIBLE_ROWS, "decimal-point": "decimal-comma", "month-f
 
 def misread_warning(reason: str) -> str:
     """The note of a reader that keeps a mistake because of `LEGACY_LAYOUT`. `reason` must not quote a cell."""
-    return Message.warning(
+    return Message.finding(
         MISREAD,
         "the file is still read as Lepton 0.5.0 read it, which is wrong: {reason}. To correct that, amend the study, "
         "or propose the job again",

@@ -18,9 +18,10 @@ from node.app.text.member_lists import LISTED_MAX, activity_groups, some_of
 from node.app.text.terminal import plain_console
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
-from node.base.messages import Message, as_note
+from node.base.messages import Message, as_note, is_detail
 from node.base.text import is_text
 from node.cli.ordering import after_result
+from node.cli.verbose import is_verbose
 
 console = plain_console()
 if not console.is_terminal:
@@ -43,6 +44,14 @@ Yes = Annotated[bool, typer.Option("--yes", help="Publish without asking for con
 WithDerived = Annotated[
     bool,
     typer.Option("--with-derived", help="Also stop the same members' use of data sets that are derived from its data."),
+]
+Accept = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--accept",
+        metavar="CODE[:COLUMN]",
+        help="Go on despite this finding, which --yes does not accept. May be repeated. See docs/findings.md.",
+    ),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
 
@@ -68,6 +77,11 @@ def accept_any_text() -> None:
             stream.reconfigure(errors="backslashreplace")
 
 
+def is_interactive() -> bool:
+    """Whether a person can read a question and answer it."""
+    return sys.stdin.isatty() and sys.stdout.isatty()
+
+
 def suggest(command: str) -> str:
     """A command such as `job watch`, as this user would type it."""
     return suggested.get()(Message.command(command))
@@ -80,6 +94,8 @@ def suggest_data() -> str:
 
 def print_note(message: str) -> None:
     """Print a note to standard error, so that it does not mix with output that scripts parse."""
+    if is_detail(message) and not is_verbose():
+        return
     note = sanitize(suggested.get()(as_note(message)), keep_newlines=False)
     after_result(lambda: typer.echo(note, err=True))
 

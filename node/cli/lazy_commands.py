@@ -15,6 +15,7 @@ from typer.main import get_group
 from node.base.collector import permanent_imports
 from node.base.extras import is_complete
 from node.base.output_links import require_no_output_link
+from node.cli.accepting import ask_for_acceptances
 from node.cli.basics import INTEGER_MAX
 from node.cli.verbose import accept_verbose
 
@@ -106,6 +107,7 @@ class _LazyGroup(TyperGroup):
         if cmd_name in self.commands and self.commands[cmd_name] is None:
             self.commands[cmd_name] = self._load(cmd_name)
             accept_verbose(self.commands[cmd_name])
+            ask_for_acceptances(self.commands[cmd_name])
             _tidy_help(self.commands[cmd_name])
             _import("repeated_options").reject_repeated_files(self.commands[cmd_name])
         return self.commands.get(cmd_name)

@@ -132,7 +132,7 @@ def find_persons(
         notes.append(f"some ids have another spelling in {source.name}: {listed(respelled, 'ids')}")
     if similar:
         notes.append(
-            Message.warning(
+            Message.finding(
                 "ids-respelled",
                 "some ids have been spelled in several ways, which count as different persons. These stay in {name}, "
                 "unless you list them too: {repr}",
@@ -142,7 +142,7 @@ def find_persons(
         )
     if alike := _resembling(ids, set(distinct) - matched - set(similar)):
         notes.append(
-            Message.warning(
+            Message.finding(
                 "ids-resemble-excluded",
                 "these ids in {file} resemble excluded ones, but stay unless you list them too: {escaped}",
                 file=source.name,
@@ -153,7 +153,7 @@ def find_persons(
         texts = _ids_of_records(source.name, column, texts, records, matched, notes)
     if unknown := sum(not text or is_na(text) for text in texts):
         notes.append(
-            Message.warning(
+            Message.finding(
                 "ids-missing",
                 "rows without an id cannot be matched, and stay. In the column {column}, {file} has {rows:,}",
                 column=column,
@@ -241,7 +241,7 @@ def _ids_of_records(
                 f"{shown}. If those are the same persons, exclude these ids too. Otherwise correct the records"
             )
         notes.append(
-            Message.warning(
+            Message.finding(
                 "ids-share-record",
                 "these ids in {file} are in the same REDCap records as excluded ones, but stay unless you list them "
                 "too: {ids}",

@@ -99,7 +99,7 @@ def join(first: Side, second: Side, choice: Choice | None = None, *, is_left: bo
         problem = f"no id in {first.key} of {first.name} is in {second.key} of {second.name}: check --on"
         if not is_left:
             raise TableError(problem)
-        notes.append(Message.warning("join-no-match", "{problem}", problem=problem))
+        notes.append(Message.finding("join-no-match", "{problem}", problem=problem))
     first_unmatched, second_unmatched = (sum(id_ not in shared for id_ in ids) for ids in (first.ids, second_ids))
     for at in (1,) if is_left else (0, 1):
         groups[at] = {id_: rows for id_, rows in groups[at].items() if id_ in shared}

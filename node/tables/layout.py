@@ -170,7 +170,7 @@ def _qualtrics_layout(records: Records, skip_records: int) -> Layout | None:
     names = tuple(cell or f"column {at}" for at, cell in enumerate(header, 1))
     unnamed = frozenset(column for column, cell in zip(names, header, strict=True) if not cell)
     meanings = tuple("" if is_import_id(text) else text for text in texts)
-    note = Message.note(
+    note = Message.finding(
         "qualtrics-header", "skipped {lines} of Qualtrics' header below the column names", lines=_lines(count - 1)
     )
     return Layout(names, lines[0], lines[count - 1] + 1, (note,), unnamed, None, meanings)

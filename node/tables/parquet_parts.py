@@ -115,7 +115,7 @@ def _notes(source: TableSource, types: Types, layouts: Mapping[frozenset[str], P
     notes: list[str] = [combined]
     for columns, part in layouts.items():
         if absent := [name for name in types if name not in columns]:
-            warning = Message.warning(
+            warning = Message.finding(
                 "parts-differ",
                 "some parts, such as {part}, lack {columns}, so those values are missing in their rows",
                 part=part.name,

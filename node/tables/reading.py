@@ -120,7 +120,7 @@ def open_rows(
         *hints.notes(selected, _unmatched_codes(table, notations, selected, scan)),
         # Callers that pass `columns` know the types and report each invalid cell.
         *(
-            Message.note("read-as-text", "column {column} is read as text: {reason}", column=name, reason=why)
+            Message.finding("read-as-text", "column {column} is read as text: {reason}", column=name, reason=why)
             for name in selected
             if (why := notations[name].text_reason) and not columns and name not in dates
         ),

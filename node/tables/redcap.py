@@ -188,7 +188,7 @@ def _notes(keys: Keys, chosen: Mask, read_as: ReadAs) -> Iterator[str]:
             rows=len(chosen),
         )
     if read_as.form is None and (forms := keys.form.among(~chosen)):
-        yield Message.warning(
+        yield Message.finding(
             "redcap-forms-skipped",
             "skipped {count:,} rows of REDCap's repeating forms ({forms}), so that they don't count as more persons. "
             "To analyze the rows of such a form instead, pass {option}",
@@ -198,7 +198,7 @@ def _notes(keys: Keys, chosen: Mask, read_as: ReadAs) -> Iterator[str]:
         )
     records, events = len(keys.record.among(chosen)), keys.event.among(chosen)
     if len(events) > 1 and records < count:
-        yield Message.warning(
+        yield Message.finding(
             "redcap-events",
             "this REDCap export has a row for each record and event ({events}), so n counts {count:,} rows, not "
             "persons. To analyze one event, pass {option}",
@@ -207,7 +207,7 @@ def _notes(keys: Keys, chosen: Mask, read_as: ReadAs) -> Iterator[str]:
             option=Message.remedy("read_as", f"event={events[0]}"),
         )
     elif 0 < records < count:
-        yield Message.warning(
+        yield Message.finding(
             "redcap-instances",
             "these {count:,} rows of a REDCap export belong to {records:,} records, and n counts rows, not persons",
             count=count,

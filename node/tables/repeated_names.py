@@ -26,7 +26,7 @@ def with_distinct_names(table: RawTable) -> RawTable:
             doubts = {**batch.doubts, **{new: batch.doubts[old] for old, new in pairs if old in batch.doubts}}
             yield replace(batch, cells=batch.cells.rename_columns(names), with_floats=floats, doubts=doubts)
 
-    note = Message.note(
+    note = Message.finding(
         "names-repeated",
         "several columns are named {names}, so each gets its position, as in {example!r}",
         names=listed([repr(name) for name in repeated], "names"),

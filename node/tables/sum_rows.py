@@ -67,7 +67,7 @@ def sum_row_warnings(tail: Batch, batches: Iterable[Batch], notations: Mapping[s
     equal = [names[at] for at, column in sums.items() if column.is_equal]
     if len(equal) < needed:
         return []
-    warning = Message.warning(
+    warning = Message.finding(
         POSSIBLE_TOTAL,
         "row {row} is read as data, but equals the sum of the rows above it in {columns}. If it is a total, delete it",
         row=last,
@@ -80,7 +80,7 @@ def summary_row_warnings(sheet_rows: Sequence[int]) -> list[str]:
     """For the rows that are read although they have a formula over other rows of its column."""
     if not sheet_rows:
         return []
-    warning = Message.warning(
+    warning = Message.finding(
         SUMMARY_FORMULA,
         "row {rows} of the sheet is read as data, but has a formula over other rows of its column. If it is a total, "
         "delete it, or leave it out with {option}",

@@ -3,6 +3,7 @@
 from typing import Final, NamedTuple
 
 from node.analytics.data.choices import split_pair
+from node.app.operations.table import OPERATIONS
 from node.base.messages import Message
 
 REMEDIES_MAX: Final = 200
@@ -15,15 +16,16 @@ LABELS: Final = {
     "drop_incomplete": "Leave out the rows that have no value in column {column}.",
     "drop_undeclared": "Leave out the rows with an unexpected value in column {column}.",
     "accept_range": "The values in column {column} are correct, although the job expects others.",
+    "accept": "I have read the finding {column}, and accept it.",
     "read_as": "Read the file as: {column}",
 }
-CHOICES: Final = {
+CHOICES: Final[dict[str, tuple[str, ...]]] = {
     "jobs.approve": ("missing", "real", "accept_range", "read_as"),
     "jobs.new": ("missing", "real", "read_as"),
     "models.predict_here": ("missing", "real", "accept_range", "read_as"),
-    "studies.approve": tuple(name for name in LABELS if name != "accept_range"),
+    "studies.approve": tuple(name for name in LABELS if name not in ("accept", "accept_range")),
 }
-"""The arguments of each action that a user can be offered."""
+"""The arguments of each action that a user can be offered, besides `accept`."""
 
 
 class Control(NamedTuple):
@@ -42,10 +44,13 @@ class Control(NamedTuple):
 
 def controls_for(message: str, action: str) -> list[Control]:
     """The remedies of a message that the action accepts, grouped by column."""
+    choices = CHOICES.get(action, ())
+    if action in OPERATIONS and "accept" in OPERATIONS[action].form_fields().optional:
+        choices += ("accept",)
     controls = [
         _control(action, remedy.argument, remedy.value)
         for remedy in Message(message).remedies
-        if remedy.value is not None and remedy.argument in CHOICES.get(action, ())
+        if remedy.value is not None and remedy.argument in choices
     ]
     controls.sort(key=lambda control: (control.column, control.value))
     return controls[:REMEDIES_MAX]

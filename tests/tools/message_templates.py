@@ -10,7 +10,7 @@ import node
 from node.base import read_hints
 
 SOURCE = Path(node.__file__).parent
-CONSTRUCTORS = ("Message.of", "Message.error", "Message.warning", "Message.note")
+CONSTRUCTORS = ("Message.of", "Message.error", "Message.finding", "Message.note")
 
 
 class Template(NamedTuple):

@@ -89,7 +89,7 @@ def similar_groups(plan: Plan, frame: Frame, kept: NDArray[np.bool_]) -> Iterato
             first, second = both.sum(axis=1)[1:, None], both.sum(axis=0)[1:]
             differing = (first + second - 2 * both[1:, 1:])[np.minimum(first, second) >= plan.k]
             if ((differing > 0) & (differing < plan.k)).any():
-                yield Message.warning(
+                yield Message.finding(
                     "similar-groups",
                     "a group of {column} and one of {other} differ by fewer than {k} of your rows, whose values "
                     "two queries could reveal. Unless you accept that, pass {omit}",

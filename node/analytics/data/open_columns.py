@@ -64,7 +64,7 @@ def unconfirmed_levels(added: Added, plan: Plan, choices: Choices) -> Iterator[s
 def describe_levels(added: Added) -> Iterator[str]:
     """The notes for the owner."""
     for name, levels in added.items():
-        yield Message.warning(
+        yield Message.finding(
             "levels-published",
             "{column}: approving adds {values} to the plan, permanently and for all members to read. If that is "
             "another spelling of a level, recode it. To keep it private, pass {missing}",

@@ -55,7 +55,7 @@ class IdSpellings:
                 alike.append(texts)
         if not alike:
             return []
-        warning = Message.warning(
+        warning = Message.finding(
             "ids-spelled-differently",
             "{column}: ids such as {first!r} and {second!r} count as different persons ({count:,} in all). If they are "
             "one person's, write each id in one way",
@@ -84,7 +84,7 @@ def unit_notes(column: PersonColumn | None) -> tuple[str, ...]:
     if column.is_guess:
         purpose = Message.note("if-ids-are-persons", "If they identify persons")
     return (
-        Message.warning(
+        Message.finding(
             "study-protects-rows",
             "this study's ε protects one row, not one person, but column {column} has only {persons:,} ids in "
             "{rows:,} rows. {purpose}, draft it with: {lepton study new} --unit {unit}",
@@ -103,7 +103,7 @@ def person_notes(column: PersonColumn | None, k: int, *, is_exact: bool = False)
         return ()
     if is_exact:
         return (
-            Message.warning(
+            Message.finding(
                 "repeated-persons-exact",
                 "column {column} has only {persons:,} ids in {rows:,} rows, so k = {k} rows may be one person. "
                 "Tables and curves count rows, and a model's standard errors need cluster() of the id",
@@ -114,7 +114,7 @@ def person_notes(column: PersonColumn | None, k: int, *, is_exact: bool = False)
             ),
         )
     return (
-        Message.warning(
+        Message.finding(
             "repeated-persons",
             "column {column} has only {persons:,} ids in {rows:,} rows. The disclosure rules count rows, so k = {k} "
             "rows may be one person, and standard errors and p-values assume independent rows. Use a table with one "

@@ -223,7 +223,7 @@ def read_private(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     doubts = [doubt for reader in readers.values() for doubt in _doubts(reader, frame, choices, read_as, rows)]
     # The largest come first, because a long list of notes is cut off.
     doubts.sort(key=lambda doubt: -doubt[0])
-    warnings = [Message.warning(DOUBTFUL, "doubtful cells: {doubt}", doubt=text) for _, text in doubts]
+    warnings = [Message.finding(DOUBTFUL, "doubtful cells: {doubt}", doubt=text) for _, text in doubts]
     return SiteRows(frame, kept, (*warnings, *rows.notes, *_notes(plan, frame, readers, choices)))
 
 
@@ -295,7 +295,7 @@ def _notes(plan: Plan, frame: Frame, readers: dict[str, _Reader], choices: Choic
             )
     if empty := [name for name in plan.columns if name not in choices.omit and not frame.present(name).any()]:
         notes.append(
-            Message.warning(
+            Message.finding(
                 "columns-all-missing",
                 "every value of {columns} is missing, so models with it use no rows of this site",
                 columns=listed(empty),
@@ -304,7 +304,7 @@ def _notes(plan: Plan, frame: Frame, readers: dict[str, _Reader], choices: Choic
     if isinstance(ids := readers.get(plan.unit or ""), _Ids):
         if unknown := int(np.count_nonzero(~frame.present(ids.name))):
             notes.append(
-                Message.warning(
+                Message.finding(
                     "rows-without-id",
                     "{column}: no query uses the {rows} without an id",
                     column=ids.name,
@@ -313,7 +313,7 @@ def _notes(plan: Plan, frame: Frame, readers: dict[str, _Reader], choices: Choic
             )
         if similar := ids.similar():
             notes.append(
-                Message.warning(
+                Message.finding(
                     "similar-ids",
                     "{column}: {ids} count as two persons. If they are one, write them alike, or ε does not cover "
                     "that person",

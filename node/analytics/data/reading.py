@@ -253,7 +253,7 @@ def describe_absent(name: str, source: TableSource, plan: Plan) -> str:
 
 def _code_notes(reader: Reader) -> list[str]:
     notes = [
-        Message.note(
+        Message.finding(
             "read-as-missing",
             "{column}: {value!r} is read as missing in {rows}",
             column=reader.name,
@@ -264,7 +264,7 @@ def _code_notes(reader: Reader) -> list[str]:
     ]
     if isinstance(reader, LevelReader) and reader.respelled:
         notes.append(
-            Message.note(
+            Message.finding(
                 "levels-respelled",
                 "{column}: {values} in your table is read as {levels}",
                 column=reader.name,

@@ -165,7 +165,7 @@ def _check_cohorts(site: Site, records: Sequence[Record], owners: int) -> Site:
         notes.append(_trimming_note(losses, plan.k))
     if owners < MASKED_SITES_MIN:
         notes.append(
-            Message.note(
+            Message.finding(
                 "too-few-owners-to-mask",
                 "with fewer than three data owners, masks cannot hide this site's sums from the other participants, "
                 "so the cell rules also apply to its own rows",
@@ -234,7 +234,7 @@ def _remainder_notes(
 
 def _trimming_note(losses: Mapping[str, int], k: int) -> str:
     now = ", ".join(f"{name!r} loses {rows_text(rows)}" for name, rows in losses.items())
-    return Message.note(
+    return Message.finding(
         "cohorts-trimmed" if losses else "no-cohort-trimmed",
         "a cohort that would isolate fewer than {k} of your rows, alone or beside one used earlier, loses a few more "
         "rows, and its results warn that some site trimmed it. So far, {now}. To veto such cohorts instead, pass "
@@ -293,7 +293,7 @@ def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], k: int, omitte
     notes, rows = [], int(table.kept.sum())
     if omitted:
         notes.append(
-            Message.note(
+            Message.finding(
                 "columns-omitted",
                 "you leave out {columns}, which queries see as missing in all rows of this site",
                 columns=listed(omitted),

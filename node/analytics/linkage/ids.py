@@ -229,7 +229,7 @@ class _Column:
                     "linkage-try-loose",
                     ". To ignore case, spaces, punctuation and invisible marks, propose --id COLUMN:loose",
                 )
-            warning = Message.warning(
+            warning = Message.finding(
                 "linkage-minority-shapes",
                 "{column} has ids of an unusual shape, which may not match, in {minority}. Correct those that the "
                 "other member writes differently{advice}",
@@ -239,7 +239,7 @@ class _Column:
             )
             warnings.append(warning)
         if self._merged:
-            warning = Message.warning(
+            warning = Message.finding(
                 "linkage-merged-ids",
                 "as a loose id, {column} merges distinct values into {count:,} of its ids, in rows {rows}. If those "
                 "are different persons, link the column as text",

@@ -62,7 +62,7 @@ def new_name_warnings(session: Session, name: str, columns: Sequence[str]) -> li
     count = sum(column not in published for column in columns)
     if not published or 2 * count <= len(columns):
         return []
-    warning = Message.warning(
+    warning = Message.finding(
         "column-names-new",
         "{count} of the {total} column names are new to {name}. Check that this is the right table and that it has "
         "its header, because published names can never be erased",

@@ -91,7 +91,7 @@ async def add_derived(
             "serves only the purpose and the operation of that grant, and stops with it"
         )
     elif any(ancestor.linkage is not None for ancestor in ancestors):
-        warning = Message.warning(
+        warning = Message.finding(
             "linkage-join-unpadded",
             "{name} has rows that a linkage selected, and is not padded. All members will see its size and column "
             "types. If it has few rows, or the other member chose them, that can reveal its persons and their values.",

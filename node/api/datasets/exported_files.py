@@ -41,7 +41,7 @@ def exported_files(
 
 
 def _note(data: str, number: int, path: str, day: str) -> str:
-    return Message.warning(
+    return Message.finding(
         "exported-file-remains",
         "version {number} of {data} was exported to {path} on {day}. Delete that export yourself, if it still exists.",
         number=number,

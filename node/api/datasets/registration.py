@@ -81,7 +81,7 @@ async def _note_dropped_schema(session: Session, name: str) -> None:
     data = session.full_name(name)
     for data_set in (await read_catalog(session, data))["data_sets"]:
         if data_set["data"] == data and data_set["schema"]:
-            warning = Message.warning(
+            warning = Message.finding(
                 "schema-dropped",
                 "version {version} has a schema, but this one will have none: its rows are not checked, and the "
                 "catalog loses the levels and units. To keep it, pass {schema}",
@@ -111,7 +111,7 @@ def _lost_limits(vault: Vault, added: Version) -> Iterator[str]:
     if all(each.plain_bytes != added.plain_bytes for each in bound):
         return
     for data in sorted({each.data for _, each in versions_among(vault, bound, identities_of(vault, [added]))}):
-        yield Message.warning(
+        yield Message.finding(
             "copy-loses-limits",
             "{name} is an exact copy of {data}, but counts as your own data. Lepton does not hold it to the purposes "
             "and grants of those rows' sources, even after a grant has ended. Use {data} instead, and delete the copy "

@@ -233,7 +233,7 @@ def _remaining_rows(
             versions, damages = vault.records.look(other.partition("/")[2])
             kept: list[Version | Damage] = [*(version for version in versions if version not in deleted), *damages]
             for version in kept:
-                yield Message.warning(
+                yield Message.finding(
                     "derived-version-remains",
                     "version {number} of {name} shares rows with {data}, and stays in your vault. If those rows must "
                     "go too, run: {command}",

@@ -97,7 +97,7 @@ def remaining_uses(
                 if is_request
                 else f"unauthorize {deleted.name} --to {grant['recipient']}"
             )
-            yield Message.warning(
+            yield Message.finding(
                 "fetched-data-remains",
                 "{recipient} can go on using anything that it has fetched, also in running jobs and studies. To "
                 "end its grant, run: lepton data {command}",

@@ -25,7 +25,7 @@ def changed_id_warnings(
             continue
         found = {id_ for root in roots for id_ in _found_in(vault, lineage, source, root, given)}
         if absent := present - found:
-            warning = Message.warning(
+            warning = Message.finding(
                 "id-may-have-changed",
                 "{name} was derived from an earlier version of {source}, in which some of these ids were not found "
                 "({count}). If a person had another {column} then, exclude that from {source} too",

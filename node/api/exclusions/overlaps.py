@@ -53,7 +53,7 @@ def other_data_sets_with(vault: Vault, ids: IdList, covered: Collection[str], re
         if found:
             names.append(name)
             notes.append(
-                Message.warning(
+                Message.finding(
                     "ids-elsewhere",
                     "{name} has {count} of these ids in column {column}. If they are the same persons, "
                     "exclude them there too: {also}",
@@ -104,7 +104,7 @@ def excluded_elsewhere(vault: Vault, name: str, content: Content) -> list[str]:
                 continue
             if found:
                 notes.append(
-                    Message.warning(
+                    Message.finding(
                         "ids-excluded-elsewhere",
                         "column {column} has {count} that {other} excludes: {ids}. If they are the same persons, "
                         "remove their rows first, or afterwards run: {lepton data exclude} {name}",
@@ -136,7 +136,7 @@ def _search_relative(vault: Vault, name: str, columns: Sequence[str], ids: IdLis
     newest = vault.records.look(name)[0][-1:]
     has_column = any(_has_column(each.kind, each.columns, column) for each in newest for column in columns)
     if ids.by == "codes" or not has_column:
-        warning = Message.warning(
+        warning = Message.finding(
             "source-unsearched",
             "{name} is a source of a data set that this opt-out covers, but cannot be searched by {column}. "
             "Unless you have done so, exclude the persons by its own ids: "
@@ -151,7 +151,7 @@ def _search_relative(vault: Vault, name: str, columns: Sequence[str], ids: IdLis
         except (ExplainedError, OSError) as error:
             return Overlaps((), (_unchecked(name, column, error),))
         if found:
-            warning = Message.warning(
+            warning = Message.finding(
                 "ids-in-source",
                 "{name} is a source of the same join, and still has {count} of these persons. To exclude them there "
                 "too, run: {lepton data exclude} {name} --column {column} --ids FILE",
@@ -184,7 +184,7 @@ def _ids_in(source: TableSource, ids: IdList, own: Exclusions) -> set[str]:
 
 
 def _unchecked(name: str, column: str, error: Exception) -> str:
-    return Message.warning(
+    return Message.finding(
         "ids-unchecked",
         "could not check column {column} of {name} for excluded ids: {error}",
         column=column,

@@ -19,7 +19,7 @@ from node.edge.vault import Vault, Version
 def exposure(session: Session, places: Whereabouts) -> Iterator[str]:
     """Who may have a version with the persons, and who can get the one without them."""
     for data, orgs in places.holders.items():
-        yield Message.warning(
+        yield Message.finding(
             "copies-expose-excluded",
             "{orgs} may have an earlier version of {data}. A member that also gets the new one sees exactly who "
             "was excluded.",
@@ -44,7 +44,7 @@ def leftovers(session: Session, vault: Vault, places: Whereabouts) -> Iterator[s
     """What the operator still has to do after an exclusion."""
     folder = Folder(session.folder)
     for replica in retired_replicas(folder, places):
-        yield Message.warning(
+        yield Message.finding(
             "replicas-still-served",
             "replicas of version {number} are still served. Run: {commands}",
             number=replica.number,
@@ -92,7 +92,7 @@ def joins_of_copies(folder: Folder, vault: Vault, places: Whereabouts) -> Iterat
             if any(lineage.original(each.root) in originals for each in ancestors):
                 names.add(version.name)
         for name in sorted(names):
-            yield Message.warning(
+            yield Message.finding(
                 "derived-from-copy",
                 "{name} is derived from the copy {copy}, and is still in use. Exclude the same persons from {copy}, "
                 "or remove {name}.",

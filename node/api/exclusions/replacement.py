@@ -61,14 +61,14 @@ class Finding:
                 "Version {number} of {name} has only excluded persons. To delete it, run: {lepton data erase}", **fields
             )
         if self.obstacle:
-            return Message.warning(
+            return Message.finding(
                 "version-not-replaced",
                 "version {number} of {name} cannot be replaced, because {reason}. To delete it with the other "
                 "persons' rows, run: {lepton data remove} {name} --version {number}",
                 reason=self.obstacle,
                 **fields,
             )
-        return Message.warning(
+        return Message.finding(
             "version-paused",
             "version {number} of {name} is paused, because {reason}. If it has none of the persons, or once you have "
             "excluded them by one of its own columns, run: {lepton data resume} {name} --version {number}. To "

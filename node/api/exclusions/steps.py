@@ -168,7 +168,7 @@ async def finish(session: Session, vault: Vault, exclusion: Exclusion, replaceme
     if not registered and not version.transaction and any(one.transaction for one in vault.records.look(name)[0]):
         is_pending = True
         session.say(
-            Message.warning(
+            Message.finding(
                 "version-unregistered",
                 "version {number} still has to be registered, and replicas of earlier ones may still be served: this "
                 "folder's ledger lacks {name}, as after a restore. Repeat this command once it has caught up",
@@ -201,7 +201,7 @@ def check_for_losses(
 
 
 def _pause_warning(name: str, missing: Iterable[str]) -> str:
-    return Message.warning(
+    return Message.finding(
         "data-set-paused",
         "{name} is paused, because the vault lacks {missing}. This command can end the pause, so the ids must "
         "include everyone who has opted out since your backup.",
@@ -269,7 +269,7 @@ def _no_match_warning(vault: Vault, latest: Version, column: str, ids: Sequence[
     with suppress(TableError):
         if names := columns_with(stored_table(vault, latest).source, ids, parse_read_as(exclusions.read_as)):
             advice = f"Did you mean --column {' or '.join(names[:5])}? Ids match there."
-    return Message.warning(
+    return Message.finding(
         "no-id-matches",
         "NO ID MATCHES column {column}. {advice} If you go on, every later version needs column {column}.",
         column=column,
@@ -300,7 +300,7 @@ def uses_of_all(session: Session, vault: Vault, fingerprints: Iterable[Digest]) 
 
 def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:
     if unmatched:
-        yield Message.warning(
+        yield Message.finding(
             "ids-unmatched",
             "no row has these ids, so check them: {ids}. They are stored anyway, and kept out of later versions",
             ids=", ".join(map(repr, unmatched)),
@@ -345,7 +345,7 @@ async def _publish(
         return await publish_version(session, vault, version, new)
     except OperatorError as error:
         session.say(
-            Message.warning(
+            Message.finding(
                 "exclusion-pending",
                 "the exclusion is in force, but version {number} is not on the ledger yet, so new jobs and fetches "
                 "cannot use it. Repeat this command once the ledger is reachable. Cause: {error}",

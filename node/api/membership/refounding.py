@@ -34,7 +34,7 @@ async def refound(
         result = step.result
         if step.question:
             notes = (
-                *(Message.warning("refounding-risk", "{risk}.", risk=risk) for risk in step.risks),
+                *(Message.finding("refounding-risk", "{risk}.", risk=risk) for risk in step.risks),
                 *(f"Does not carry over: {line}" for line in result.not_carried),
             )
             session.confirm(Question(words=step.question, notes=notes))

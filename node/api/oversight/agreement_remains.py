@@ -32,7 +32,7 @@ def _notes(shown: Shown, agreement: Digest) -> Iterator[str]:
     for data in sorted(set(record.terms.data).difference(named)):
         for org in record.terms.parties:
             for grant in _valid_grants(shown, data, org):
-                yield Message.warning(
+                yield Message.finding(
                     "grant-outside-agreement",
                     "{org} keeps its access to {data} under grant {id}, which doesn't rest on this agreement. "
                     "{owner} can revoke it.",

@@ -234,7 +234,7 @@ def _remaining_terms(journal: Journal, grant: Permit) -> access.GrantTerms:
 
 def _remaining_grant(grant: Permit, terms: access.GrantTerms) -> str:
     if terms.releases_rows and terms.versions is not None:
-        return Message.warning(
+        return Message.finding(
             "versions-remain",
             "{org} keeps its grant to fetch these versions of {data}: {versions}. To end that, run: "
             "{lepton permit stop} {id}",
@@ -244,7 +244,7 @@ def _remaining_grant(grant: Permit, terms: access.GrantTerms) -> str:
             id=grant.name.id[:12],
         )
     if terms.releases_rows and terms.ruled is not None:
-        return Message.warning(
+        return Message.finding(
             "ruled-versions-remain",
             "{org} keeps its grant to fetch each version of {data} that your rule allows, also a new one. To end that, "
             "run: {lepton permit stop} {id}",
@@ -253,7 +253,7 @@ def _remaining_grant(grant: Permit, terms: access.GrantTerms) -> str:
             id=grant.name.id[:12],
         )
     if terms.releases_rows:
-        return Message.warning(
+        return Message.finding(
             "rows-remain",
             "{org} keeps its grant to fetch any usable version of {data}, also a later one. To end that, run: "
             "{lepton permit stop} {id}",

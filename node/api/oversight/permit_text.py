@@ -7,6 +7,7 @@ from typing import Final
 
 from node.api.oversight.permit_notes import data_notes, held_back, notes_of
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
+from node.app.consent.entries.acceptances import accepted_for
 from node.app.consent.entries.approvals import option_rows
 from node.app.consent.entries.grant_terms import effective_permit
 from node.app.consent.kinds.registry import KINDS
@@ -77,7 +78,7 @@ def details_of(reach: Reach, item: Item) -> PermitDetails:
     releases = [release for release in journal.releases(permit.name) if _is_listed(release, permit)]
     return {
         **summary_of(reach, item),
-        "terms": dict(term_rows(_effective(journal, item))),
+        "terms": dict([*term_rows(_effective(journal, item)), *_accepted_rows(journal, permit.name)]),
         "requires": [name.id for name in permit.requires],
         "history": [_change(entry, _delta(permit)) for entry in _history(journal, permit.name)],
         "releases": [_release(release, permit) for release in releases[-RELEASES_MAX:]],
@@ -138,6 +139,11 @@ def _effective(journal: Journal, item: Item) -> Permit:
         # Confirming it may also confirm other terms for its agreement.
         return item.permit
     return effective_permit(journal, item.permit)
+
+
+def _accepted_rows(journal: Journal, name: Name) -> list[Row]:
+    accepted = accepted_for(journal, name)
+    return [("accepted", ", ".join(accepted))] if accepted else []
 
 
 def _data(permit: Permit) -> Iterator[str]:

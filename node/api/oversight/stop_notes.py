@@ -27,7 +27,7 @@ def held_keys(shown: Shown, data_sets: Collection[str], members: Collection[str]
 
 def former_holder(org: str) -> str:
     """Why releasing a replica may not delete it."""
-    return Message.warning(
+    return Message.finding(
         "replica-holder-gone",
         "{org} is no longer a member, so its daemon may never see this. Ask it to delete the replica, which Lepton "
         "no longer lists.",
@@ -40,7 +40,7 @@ def sent_files(places: Whereabouts) -> Iterator[str]:
     for attachment in places.attachments:
         data, permit = attachment.data, attachment.permit
         if permit.name.kind is Kind.TASK:
-            yield Message.warning(
+            yield Message.finding(
                 "task-has-copy",
                 "Task {id} was given a copy of {data} as a file, which any member that ran it has received.{local}",
                 id=permit.name.subject[:12],
@@ -48,7 +48,7 @@ def sent_files(places: Whereabouts) -> Iterator[str]:
                 local=_local_copy(attachment),
             )
         else:
-            yield Message.warning(
+            yield Message.finding(
                 "job-has-copy",
                 "Job {id} shares a copy of {data} as a file, which {orgs} may have received.",
                 id=permit.name.subject[:12],
@@ -81,7 +81,7 @@ def derived_access(shown: Shown, places: Whereabouts, now_ms: int) -> Iterator[s
             if permit.name.kind is Kind.RULE:
                 orgs = requesters(shown.journal, permit, data)
             if orgs:
-                yield Message.warning(
+                yield Message.finding(
                     "derived-use-remains",
                     "{data} shares rows with {sources}, and its {permit} for {orgs} is still in force. To end it, "
                     "run: {lepton permit stop} {id}",
@@ -114,7 +114,7 @@ def derived_stop(permit: Permit) -> str:
 
 def revocation(grant: Permit) -> str:
     """Why the stop of a member has revoked one of its grants."""
-    return Message.warning(
+    return Message.finding(
         "keyed-grant-revoked",
         "This also revokes {grant} for {data}, because {org} holds a key and could fetch from a replica. The "
         "revocation is public and final: all members see it, and undoing the stop does not restore the grant.",

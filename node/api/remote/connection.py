@@ -24,6 +24,7 @@ from node.api.remote.older_replies import completed
 from node.api.remote.transport import route_advice, transport_for
 from node.api.session import Question, run_in_thread
 from node.app.operations.arguments import WAIT_S_MAX
+from node.base.findings.acceptance import ACCEPTED
 from node.base.message_layouts import with_layouts
 from node.base.messages import Message, edited
 from node.base.text import is_text
@@ -111,6 +112,8 @@ class Connection:
         )
 
     async def _complete(self, method: str, arguments: Mapping[str, Any], sink: tuple[BinaryIO, int] | None) -> _Reply:
+        if ACCEPTED.get() and "accept" in http_method(method).optional:
+            arguments = {**arguments, "accept": sorted(ACCEPTED.get())}
         if "wait_s" in http_method(method).optional:
             # The query's id then arrives at once, and an interruption can name it.
             arguments = {**arguments, "wait_s": 0}

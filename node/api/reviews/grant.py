@@ -64,7 +64,7 @@ def request_warnings(session: Session, call: access.Ask) -> list[str]:
     if reason is None:
         return []
     return [
-        Message.warning(
+        Message.finding(
             "request-outside-agreement",
             "{reason} Otherwise, no rule can grant this request, but a person at the owner can make an exception.",
             reason=reason,

@@ -195,7 +195,7 @@ def _new_version(options: LinkageOptions, read: LinkageReview) -> list[str]:
     if not read.get("adds_version"):
         return []
     return [
-        Message.warning(
+        Message.finding(
             "linkage-adds-version",
             "This adds a version to {name}. Its agreements and grants cover that version too, unless they are limited "
             "to others.",
@@ -252,7 +252,7 @@ def _falsifying(purpose: str, *, is_proposer: bool) -> list[str]:
 def _warnings(purpose: str, options: LinkageOptions, peer: str) -> list[str]:
     if purpose == "deduplicate":
         return [
-            Message.warning(
+            Message.finding(
                 "linkage-differencing",
                 "Comparing a study before and after deduplication reveals the removed rows, and so who is shared. "
                 "A member that is granted the new data set can measure the total length of those rows.",
@@ -261,9 +261,9 @@ def _warnings(purpose: str, options: LinkageOptions, peer: str) -> list[str]:
     if purpose != "match":
         return []
     if not options.get("columns"):
-        return [Message.warning("linkage-no-columns", "You chose no columns, so your new data set has only keys.")]
+        return [Message.finding("linkage-no-columns", "You chose no columns, so your new data set has only keys.")]
     return [
-        Message.warning(
+        Message.finding(
             "linkage-grant-shares-rows",
             "With a grant for {name}, {org} gets those rows, and knows whose they are.",
             name=options["name"],

@@ -6,20 +6,11 @@ from typing import Any, Final
 
 from node.api.session import WHO_SEES, Review
 from node.app.text.purposes import SourcePurpose, is_same_purpose, source_warnings
+from node.base.findings.declaration import Outcome
 from node.base.messages import Message, is_warning
 from node.base.types import data_owner
 
 COLUMNS_SHOWN_MAX: Final = 20
-ROUTINE_NOTES: Final = frozenset(
-    (
-        *("read-as-missing", "levels-respelled", "labels-replace-codes", "read-as-text"),
-        *("qualtrics-header", "names-repeated"),
-        *("options-kept", "no-cohort-trimmed", "environment-used"),
-        # The summary says these.
-        *("columns-omitted", "too-few-owners-to-mask", "keep-until"),
-    )
-)
-"""The codes of the notes that go under "Details". Any other note is a warning, so that a new one is never hidden."""
 # The dashboard translates these.
 LABELS: Final = ("Who asks", "Purpose", "Data", "What leaves", WHO_SEES, "Until when", "Main risk")
 
@@ -91,7 +82,8 @@ def privacy_risk(unit: str | None) -> str:
 
 
 def _is_routine(note: str) -> bool:
-    return Message(note).code in ROUTINE_NOTES
+    """Whether a note goes under "Details". An undeclared one doesn't, so that a new one is never hidden."""
+    return Message(note).outcome in (Outcome.REPAIRS, Outcome.DETAIL)
 
 
 def _asker(work: Mapping[str, Any]) -> list[str]:
@@ -135,7 +127,7 @@ def _data_warnings(purpose: str, data: ChosenData | None) -> list[str]:
     if data is None:
         return []
     own = [
-        Message.warning(
+        Message.finding(
             "purpose-differs",
             "{data} is registered for “{registered}”, but would be used for “{purpose}”.",
             data=data.name,

@@ -90,7 +90,7 @@ class Report:
                     "and set aggregation.secure=true, which needs three sites."
                 )
             metric = job.spec.selection.name
-            self.note(Message.warning("examples-differ", template, metric=metric, sites=", ".join(names)))
+            self.note(Message.finding("examples-differ", template, metric=metric, sites=", ".join(names)))
         advice = "" if view.aggregation.is_robust else " In a secure job with pooled_metrics, the total counts."
         if not job.spec.holds_out:
             self.note(f"The job has no scores. For them, {job.validation_advice}.")

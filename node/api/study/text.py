@@ -45,7 +45,7 @@ RISKS = (
 )
 """The dashboard translates these."""
 SMALL_COUNTS_PRINTED = "printed, even a count of 1"
-SMALL_COUNTS_RISK = Message.warning(
+SMALL_COUNTS_RISK = Message.finding(
     "small-counts-printed", "Results print every count, so a published table can show that only one person has a value."
 )
 WITHOUT_EXACT = "The other owners may continue without you, such as after you withdraw. That reveals your sums."

@@ -57,7 +57,7 @@ async def propose_evaluation(
         template = (
             "the script keeps tensors such as {name} at each member, so they are untrained at any that did not train it"
         )
-        session.say(Message.warning("excluded-layers-missing", template, name=excluded[0]))
+        session.say(Message.finding("excluded-layers-missing", template, name=excluded[0]))
     beside = Path(model).parent if is_model_file(model) else None
     await run_in_thread(lambda: stage_model(folder, terms, file, beside))
     if job is not None:
@@ -77,7 +77,7 @@ async def with_scores(session: Session, job: Job) -> Job:
                 return await session.client.job(id_)
     except DaemonRefused as refusal:
         cause = str(refusal)
-    note = Message.warning("scores-unavailable", "cannot fetch the scores: {cause}", cause=cause)
+    note = Message.finding("scores-unavailable", "cannot fetch the scores: {cause}", cause=cause)
     return job | {"notes": [*job["notes"], note]}
 
 

@@ -32,6 +32,7 @@ from node.edge.storage.files import sync_folder
 with optional_imports("fcntl"):
     import fcntl
 
+ACCEPTED_EVENT: Final = "findings-accepted"
 DAY_MS: Final = 86_400_000
 LOCK_WAIT_S: Final = 10.0
 FIELDS_MAX: Final = 32

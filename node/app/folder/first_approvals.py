@@ -2,10 +2,10 @@
 
 import hashlib
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Self
 
 from pydantic import BaseModel, WrapValidator
 
@@ -36,6 +36,16 @@ class Decision(BaseModel, frozen=True):
     """A digest of whatever else both approvers must agree on."""
     arguments: dict[str, Any] = {}
     """Those of the operator's call that makes this decision, with bytes in hexadecimal."""
+    accepted: tuple[str, ...] = ()
+    """The findings that the approver accepts. `terms` shows them too."""
+
+    def accepting(self, accepted: Collection[str]) -> Self:
+        """The decision of an approver who accepts these findings."""
+        if not accepted:
+            return self
+        ordered = tuple(sorted(accepted))
+        terms = (*self.terms, ("accepted", ", ".join(ordered)))
+        return self.model_copy(update={"terms": terms, "accepted": ordered})
 
     @property
     def id(self) -> str:

@@ -22,6 +22,10 @@ ModelName = Annotated[
 Upload = Annotated[str, Field(max_length=64, description="The result of `POST /uploads/NAME`.")]
 Text = Annotated[str, Field(max_length=10_000)]
 Texts = Annotated[list[Text], Field(max_length=10_000)]
+Accept = Annotated[
+    Texts, Field(description="Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.")
+]
+"""If the operation's own roles may not approve what the finding risks, mark it with `Needs`."""
 FormFile = InstanceOf[Path] | Text
 """In a form, an uploaded file or a path on the server. Only an admin may name a path."""
 Number = Annotated[int, Field(ge=0, lt=1 << 63)]
@@ -36,6 +40,7 @@ APPROVAL_DATA = {
     "data_set": Annotated[Text, Field(description="One of the `data_sets` of `data.choices`.")],
     "basis": Text,
     "comment": Text,
+    "accept": Accept,
     **dict.fromkeys(("read_as", "missing", "real"), Texts),
 }
 """The arguments that choose the data of an approval."""

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.app.operations.arguments import Id, Text
+from node.app.operations.arguments import Accept, Id, Text
 from node.app.operations.roles import APPROVER, Rule
 from node.app.operations.row import Method, Operation, Read
 
@@ -18,7 +18,12 @@ ROWS: Final = (
         "approvals.confirm",
         APPROVER,
         "values",
-        Method("Approve exactly what the first approver did.", "Outcome", {"approval": Id}, {"comment": Text}),
+        Method(
+            "Approve exactly what the first approver did.",
+            "Outcome",
+            {"approval": Id},
+            {"comment": Text, "accept": Accept},
+        ),
         has_form=True,
         commands=("approval confirm",),
     ),

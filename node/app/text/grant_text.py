@@ -7,7 +7,7 @@ from node.base.messages import Message
 from node.edge.rpc.data_shapes import GrantTerms
 from node.ledger.contracts import access
 
-OUTSIDE_AGREEMENT = Message.warning(
+OUTSIDE_AGREEMENT = Message.finding(
     "outside-agreement", "This is outside your agreements with the recipient, so they neither limit nor end it."
 )
 

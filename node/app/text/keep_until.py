@@ -34,7 +34,7 @@ def keep_until_notes(day: str | None) -> list[str]:
     """What an approver must know about a `keep_until`, if there is one."""
     if day is None:
         return []
-    note = Message.note(
+    note = Message.finding(
         "keep-until",
         "Each member's daemon deletes its models, results and logs of this after {day}. That cannot bind a modified "
         "daemon, exports or backups.",

@@ -22,7 +22,7 @@ def is_same_purpose(first: str, second: str) -> bool:
 def source_warnings(data: str, sources: Iterable[SourcePurpose], purpose: str) -> list[str]:
     """One for each source of the data set that is registered for another purpose."""
     return [
-        Message.warning(
+        Message.finding(
             "source-purpose-differs",
             "{data} has rows of {source}, which is registered for “{registered}”, but would be used for “{purpose}”.",
             data=data,

@@ -101,7 +101,7 @@ def zeros_warnings(tensors: Sequence[str], bits: int) -> list[str]:
     if not tensors:
         return []
     more = len(tensors) - TENSORS_NAMED_MAX
-    warning = Message.warning(
+    warning = Message.finding(
         "zeros-get-noise",
         "training leaves exact zeros in {tensors}, as pruning and an embedding's padding row do. This job's "
         "{bits}-bit updates would add a little noise to them. If they must stay zero, set them to zero again before "
@@ -129,7 +129,7 @@ def _clipping(report: Sequence[TensorPrecision], limit: str, *, is_adjustable: b
     else:
         wider = power_of_two_above(2 * peak)
         remedy = f"Set max_update = {wider:g} in the job's [aggregation] table, or lower the learning rate."
-    warning = Message.warning(
+    warning = Message.finding(
         CLIPPED_CODE,
         "changes of up to {peak:.3g} are clipped to {limit} in {tensors}, so the model differs from plain FedAvg. "
         "{remedy}",

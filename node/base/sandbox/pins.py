@@ -35,7 +35,7 @@ def version_warnings(source: str, packages: Packages) -> list[str]:
     warnings = []
     if differences := _differences(pins_of(source), packages):
         warnings.append(
-            Message.warning(
+            Message.finding(
                 "pins-differ",
                 "the program pins other versions than {place} has: {differences}. Its results may differ. To use the "
                 "pinned ones, install them in a virtual environment, and name that with {--environment}.",
@@ -46,7 +46,7 @@ def version_warnings(source: str, packages: Packages) -> list[str]:
     essential = [requirement for requirement in own_requirements() if requirement.name in _ESSENTIAL]
     if differences := _differences(essential, packages):
         warnings.append(
-            Message.warning(
+            Message.finding(
                 "versions-unsupported",
                 "Lepton's code also runs in {place}, and is tested only with {differences}.",
                 place=packages.place,

@@ -10,9 +10,19 @@ import typer
 from node.api.agreements import agreement_rows
 from node.api.cited_documents import file_sha256, new_salt, require_cited, salted_digest
 from node.base.messages import Message
-from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_note, print_table, suggest
+from node.cli.basics import (
+    CommandError,
+    Json,
+    WithDerived,
+    Yes,
+    console,
+    is_interactive,
+    print_json,
+    print_note,
+    print_table,
+    suggest,
+)
 from node.cli.common import Comment, call_member, publish
-from node.cli.consent.review import is_interactive
 from node.cli.daemon import print_truncation_hint
 from node.cli.ordering import result_first
 from node.ledger.contracts.agreements import CONDITIONS_CHARACTERS_MAX, SCOPE_SINCE

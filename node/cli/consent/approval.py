@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from node.api.approvals import described
-from node.cli.basics import Json, Yes, print_json, print_table, print_text, suggest
+from node.cli.basics import Accept, Json, Yes, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, call_member, report
 from node.cli.consent.review import Details, ReviewPrompt
 from node.cli.ordering import result_first
@@ -40,6 +40,7 @@ def confirm(
     context: typer.Context,
     approval: ApprovalId,
     comment: Comment = "",
+    accept: Accept = None,
     details: Details = False,
     yes: Yes = False,
     json: Json = False,
@@ -52,7 +53,10 @@ def confirm(
     """
     prompt = ReviewPrompt(yes=yes, json=json, details=details)
     outcome = call_member(
-        context.obj, lambda member: member.approvals.confirm(approval, comment=comment), json=json, confirm=prompt
+        context.obj,
+        lambda member: member.approvals.confirm(approval, comment=comment, accept=accept or ()),
+        json=json,
+        confirm=prompt,
     )
     report(outcome if json else prompt.without_shown(outcome), as_json=json, done="Gave the second approval.")
 

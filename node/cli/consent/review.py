@@ -1,6 +1,5 @@
 """Prints the review of a study or a job, and asks whether to approve it."""
 
-import sys
 from dataclasses import dataclass, field, replace
 from typing import Annotated
 
@@ -85,8 +84,3 @@ class ReviewPrompt:
         # Standard output is for the JSON document.
         for label, text in rows:
             print_note(f"{label}: {text}" if label else text)
-
-
-def is_interactive() -> bool:
-    """Whether a person can read a question and answer it."""
-    return sys.stdin.isatty() and sys.stdout.isatty()

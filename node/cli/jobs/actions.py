@@ -8,9 +8,9 @@ import typer
 
 from node.api import Member, NotAccepted, Outcome
 from node.app.authoring.files.jobfile import DEADLINE_MS
-from node.cli.basics import CommandError, Json, MemberFolder, WithDerived, suggest, suggest_data
+from node.cli.basics import Accept, CommandError, Json, MemberFolder, WithDerived, is_interactive, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
-from node.cli.consent.review import Details, ReviewPrompt, is_interactive
+from node.cli.consent.review import Details, ReviewPrompt
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
 from node.cli.jobs.group import JobId
 from node.cli.jobs.protections import print_averaging, print_protections, protections_line, suggest_job_data
@@ -161,6 +161,7 @@ def approve(
     basis: Annotated[
         str | None, typer.Option(help="The id of the granted request that permits this use. Default: any valid grant.")
     ] = None,
+    accept: Accept = None,
     accept_range: Annotated[
         list[str] | None,
         typer.Option(
@@ -229,6 +230,7 @@ def approve(
             data,
             data_set=dataset,
             basis=basis or "",
+            accept=accept or (),
             accept_range=accept_range or (),
             unit=unit or confirmed_unit or "",
             missing=missing or (),

@@ -9,6 +9,7 @@ import typer
 from node.api import Member, Outcome
 from node.api.shapes import Study
 from node.cli.basics import (
+    Accept,
     CommandError,
     Json,
     WithDerived,
@@ -196,6 +197,7 @@ def approve(
     ] = None,
     read_as: ReadAs = None,
     allow_without_me: AllowWithoutMe = False,
+    accept: Accept = None,
     accept_exact: Annotated[
         bool,
         typer.Option(
@@ -248,6 +250,7 @@ def approve(
         "trim_cohorts": trim_cohorts,
         "include": include or (),
         "allow_without_me": allow_without_me,
+        "accept": accept or (),
         "accept_exact": accept_exact,
         "follow": follow,
         "comment": comment,

@@ -12,19 +12,22 @@ import grpc
 
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.documents import read_object
+from node.base.findings.acceptance import FindingError, accepting
 from node.base.message_layouts import encode_layouts
 from node.base.messages import plain
 from node.edge.rpc.actor import ACTOR, from_metadata
 from node.edge.rpc.calls import Calls
 from node.edge.rpc.declaration import Call, UnknownArgument, calls_of
 from node.edge.rpc.linkage_shapes import LinkageReview
-from node.edge.rpc.remarks import REMARKS, read_remarks
+from node.edge.rpc.remarks import REMARKS, read_accepted, read_remarks
 from node.edge.rpc.shapes import JobSummary, ModelVersion, Status
 from node.edge.rpc.socket import socket_path
 from node.edge.rpc.study_shapes import QueryResult, StudyReview
 from node.edge.rpc.types import LAYOUTS_KEY, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
 
 SHUTDOWN_GRACE_S = 0.5
+ACCEPTED_BYTES_MAX = 1 << 21
+"""Room in a call's metadata for the most acceptances that `accepting` allows."""
 LAYOUTS_BYTES_MAX = 1 << 18
 """A client accepts 1 MiB of metadata, which also holds the text of a refusal."""
 CALLS_MAX = 256
@@ -150,7 +153,7 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
             if call.rpc:
                 setattr(self, call.rpc, partial(self._serve_rpc, call))
         self._path = socket_path(folder)
-        self._server = grpc.aio.server()
+        self._server = grpc.aio.server(options=[("grpc.max_metadata_size", ACCEPTED_BYTES_MAX)])
         operator_pb2_grpc.add_OperatorServicer_to_server(self, self._server)  # type: ignore[no-untyped-call]
 
     async def start(self) -> None:
@@ -294,10 +297,11 @@ async def _refusals(context: Any) -> AsyncIterator[None]:
     ACTOR.set(from_metadata(context.invocation_metadata()))
     REMARKS.set(read_remarks(context.invocation_metadata()))
     try:
-        yield
+        with accepting(read_accepted(context.invocation_metadata())):
+            yield
     except UnknownArgument:
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, "unknown argument")
-    except OperatorRefusal as refusal:
+    except (OperatorRefusal, FindingError) as refusal:
         layouts = encode_layouts(str(refusal)).encode()
         metadata = ((LAYOUTS_KEY, layouts),) if len(layouts) <= LAYOUTS_BYTES_MAX else ()
         # gRPC rejects subclasses of str.

@@ -15,7 +15,7 @@ RESULT_CODE = "round-result"
 
 def result_warning(training_round: int, note: str) -> str:
     """An algorithm's note on the result of a round, as a warning."""
-    return Message.warning(RESULT_CODE, "Round {round}: {note}", round=training_round, note=note)
+    return Message.finding(RESULT_CODE, "Round {round}: {note}", round=training_round, note=note)
 
 
 class Report:

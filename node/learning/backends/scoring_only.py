@@ -113,26 +113,26 @@ def _notes(recipe: Recipe, rows: Rows, scored: Rows) -> list[str]:
             "that it would train on ({unused:,})"
         )
         unused = rows.count - scored.count
-        notes.append(Message.warning("examples-not-scored", template, scored=scored.count, unused=unused))
+        notes.append(Message.finding("examples-not-scored", template, scored=scored.count, unused=unused))
     if recipe.family.is_resident and Layout.in_source(source).excluded:
         template = "the script's excluded layers are untrained here, unless this member trained the model"
-        notes.append(Message.warning("excluded-layers-untrained", template))
+        notes.append(Message.finding("excluded-layers-untrained", template))
     if recipe.family.is_resident and _keeps_modules():
         template = (
             "the modules in the script's `keep` are untrained here, unless this member trained the model. If it did, "
             "they are those of its last round, which may be later than the model's"
         )
-        notes.append(Message.warning("kept-modules-unmatched", template))
+        notes.append(Message.finding("kept-modules-unmatched", template))
     if recipe.family.is_resident and (names := _lacking(Layout.in_source(source))):
         template = (
             "the model file lacks {names}. If training changes these, the score here is not that of the trained model"
         )
-        notes.append(Message.warning("state-not-in-file", template, names=names))
+        notes.append(Message.finding("state-not-in-file", template, names=names))
     if recipe.is_classification and scored.labels is not None:
         _, counts = np.unique(scored.labels, return_counts=True)
         if len(counts) == 1 or counts.min() < REPORTED_CLASS_ROWS_MIN:
             template = "a class has fewer than {minimum} examples, so AUC and F1 are imprecise or undefined"
-            notes.append(Message.warning("few-scored-in-class", template, minimum=REPORTED_CLASS_ROWS_MIN))
+            notes.append(Message.finding("few-scored-in-class", template, minimum=REPORTED_CLASS_ROWS_MIN))
     return notes
 
 

@@ -58,7 +58,7 @@ def peft_files(file: Buffer, local: bytes | None, note: Callable[[str], None]) -
     others = [name for name, value in tensors.items() if name not in saved and value.is_floating_point()]
     if others:
         note(
-            Message.warning(
+            Message.finding(
                 "adapter-lacks-tensors",
                 "the adapter lacks {tensors}, which training may have changed. --trained-only exports them too",
                 tensors=_names(others),

@@ -69,7 +69,7 @@ def _label_warnings(preprocessing: Preprocessing, rows: Rows, accepted: Collecti
     if not preprocessing.recipe.lags_label or rows.labels is None or name in accepted:
         return
     if reason := why_label_is_far(preprocessing, rows.labels):
-        yield Message.warning(
+        yield Message.finding(
             "label-out-of-range",
             "column {name}: {reason}. The forecast uses these values, so check their unit. If they are correct, add "
             "{accept_range}",

@@ -114,7 +114,7 @@ def unit_warning(column: PersonColumn, source: str = "") -> str:
     purpose = Message.note("to-protect-persons", "to protect persons")
     if column.is_guess:
         purpose = Message.note("if-ids-are-persons", "if they identify persons")
-    return Message.warning(
+    return Message.finding(
         "job-protects-rows",
         "this job's ε protects one row, not one person, but {source} has only {persons:,} ids in {count:,} rows; "
         "{purpose}, the job needs unit = {unit} in [privacy]",

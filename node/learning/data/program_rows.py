@@ -35,7 +35,7 @@ def _unopened_warning(recipe: Recipe) -> str:
         if recipe.family.is_resident
         else ("the Flower app ran a trial round", 'context.node_config["data-path"]')
     )
-    return Message.warning(
+    return Message.finding(
         "data-not-opened",
         "{program} without opening your data, so it may train on something else, such as demo data. Check that "
         "it reads {source}",

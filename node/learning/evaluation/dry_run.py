@@ -142,7 +142,7 @@ def try_job(
 def _data_notes(summary: Mapping[str, Any]) -> list[str]:
     codes = (
         [
-            Message.warning(
+            Message.finding(
                 "approval-would-stop", "approving the job with this data would stop: {reason}", reason=summary["codes"]
             )
         ]

@@ -75,7 +75,7 @@ def _compare(random: Evaluation, safe: Evaluation, held_out: str | Latest, advic
         if high is None or low is None or not safe.has_enough_rows:
             continue
         if high - low > max(gap_max, 2 * (safe.auc_error or 0)):
-            warning = Message.warning(
+            warning = Message.finding(
                 "random-split-leaks",
                 "the job's random split gives {metric} {high:.2f}, but a split by {column} only {low:.2f}. {advice}",
                 metric=title,

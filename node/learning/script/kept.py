@@ -18,17 +18,17 @@ from node.base.messages import Message
 from node.base.ml.ports import KEPT_BYTES_MAX
 from node.learning.script.environment import ScriptError
 
-ACCOUNTANT_RESET: Final = Message.warning(
+ACCOUNTANT_RESET: Final = Message.finding(
     "accountant-reset",
     "the script has started again with an empty privacy accountant, so the ε that it reports lacks this member's "
     "earlier rounds, and is too small. Pass it to lepton.rounds, as in keep=[engine.accountant].",
 )
-ACCOUNTANT_NOT_RESTORED: Final = Message.warning(
+ACCOUNTANT_NOT_RESTORED: Final = Message.finding(
     "accountant-not-restored",
     "this member has no saved state for the privacy accountant in `keep`. If it trained earlier rounds of this model, "
     "such as in a job whose files it has since deleted, the script's ε lacks them, and is too small.",
 )
-MODULES_OF_LAST_ROUND: Final = Message.warning(
+MODULES_OF_LAST_ROUND: Final = Message.finding(
     "kept-modules-of-last-round",
     "the modules in `keep` have the state of the last round that a member trained, even if the best model is from an "
     "earlier one. To store a module with each round's model, make it a part of the model, and list it in `exclude`.",

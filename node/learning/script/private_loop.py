@@ -28,12 +28,12 @@ from node.learning.training.private import NoisyRound, RoundReport
 
 Arguments = ParamSpec("Arguments")
 
-MODEL_CHANGED: Final = Message.warning(
+MODEL_CHANGED: Final = Message.finding(
     "private-model-changed",
     "the script changed the model outside the function that lepton.private returned, which has no effect on the job. "
     "Remove its own optimizer steps.",
 )
-SETTINGS_CHANGED: Final = Message.warning(
+SETTINGS_CHANGED: Final = Message.finding(
     "private-optimizer-changed",
     "the script changes its optimizer's settings after lepton.private, which has no effect on the job. Remove the "
     "scheduler, and set `learning_rate_decay` in [privacy].",

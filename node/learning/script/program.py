@@ -50,7 +50,7 @@ T = TypeVar("T")
 Config = Mapping[str, Any]
 Launch = tuple[Path, list[str], str, dict[str, str]]
 """A script, its arguments, its data and its environment."""
-UNCHANGED: Final = Message.warning(
+UNCHANGED: Final = Message.finding(
     "model-unchanged",
     "training changed no parameter of the model that lepton.rounds was given, so this member only dilutes the average. "
     "Check that its loader yields batches, that the optimizer has this model's parameters, and that the script doesn't "

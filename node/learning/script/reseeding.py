@@ -36,7 +36,7 @@ def watching_seeds(warn: Callable[[str], None]) -> Iterator[None]:
         reseeded["torch.manual_seed"] = None
     if reseeded:
         warn(
-            Message.warning(
+            Message.finding(
                 "seed-replaced",
                 "the script calls {functions} in its loop, which replaces the round's secret seed. Any noise that it "
                 "adds, as with Opacus, is then predictable, and protects nothing. Seed only before the loop or, if the "

@@ -261,7 +261,7 @@ def _digest(samples: Iterable[torch.Tensor]) -> bytes:
 
 
 def _reloaded_warning(names: list[str]) -> str:
-    return Message.warning(
+    return Message.finding(
         "weights-reloaded",
         "the script sets {tensors} back to this member's weights of an earlier round, and so discards the global "
         "model. Don't load a best checkpoint or another saved copy inside the loop: the job selects the best model "
@@ -272,14 +272,14 @@ def _reloaded_warning(names: list[str]) -> str:
 
 def _returned_warning(names: list[str], optimizer: str | None) -> str:
     if optimizer is None:
-        return Message.warning(
+        return Message.finding(
             "copy-discards-model",
             "training moves tensors such as {tensors} back to this member's own earlier weights, and so discards the "
             "global model that each round loads. The script keeps a copy of them, such as float32 master weights or "
             "Lookahead's slow weights. Set that copy from the model at the start of each round.",
             tensors=format_names(names[:3]),
         )
-    return Message.warning(
+    return Message.finding(
         "optimizer-discards-model",
         "training moves tensors such as {tensors} back to this member's own earlier weights, and so discards the "
         "global model that each round loads. Probably the optimizer {optimizer} keeps a copy of them: create it inside "

@@ -54,7 +54,7 @@ def score_warnings(trained: Scored, metric: str | None, evaluate: Callable[[], S
 def failure_warning(error: Exception) -> str:
     """The warning if the new process fails."""
     template = "a new process cannot score the model, as it must after a restart or in an evaluation. {error}"
-    return Message.warning("new-process-failed", template, error=error)
+    return Message.finding("new-process-failed", template, error=error)
 
 
 def _is_same(one: float, other: float) -> bool:
@@ -71,7 +71,7 @@ def _differs(expected: float, values: Sequence[float], *, has_cause: bool) -> bo
 
 
 def _warning(metric: str, trained: float, new: float, lacking: Sequence[str]) -> str:
-    return Message.warning(
+    return Message.finding(
         "score-not-repeated",
         "the trained script scores {metric} {trained:.4g}, but a new process with only the model file scores "
         "{new:.4g}. The file lacks {state}. Make `evaluate` score the model itself, and keep what training changes in "

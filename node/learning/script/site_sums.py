@@ -122,7 +122,7 @@ class SiteSums:
         if not self.totals:
             self._local_parameters = digests
         elif names := [name for name, digest in self._local_parameters.items() if digests.get(name) != digest]:
-            self.parameter_warning = Message.warning(
+            self.parameter_warning = Message.finding(
                 "parameter-from-sum",
                 "the script builds `{name}` differently with the totals of lepton.sum than with this member's own "
                 "values, but the job starts from the drafter's value. If it depends on a sum, keep that value in a "
@@ -145,7 +145,7 @@ def _buffer_warning(names: Sequence[str]) -> str:
     listed = ", ".join(f"`{name}`" for name in names[:BUFFERS_NAMED_MAX])
     if len(names) > BUFFERS_NAMED_MAX:
         listed += f" and {len(names) - BUFFERS_NAMED_MAX} more"
-    return Message.warning(
+    return Message.finding(
         "buffers-differ",
         "the job replaces this member's values of {buffers} with the proposer's, which differ. If a buffer is computed "
         "from the data, pool its statistics with lepton.sum, or keep it at each member with `exclude` in "

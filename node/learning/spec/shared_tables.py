@@ -37,7 +37,7 @@ def listed_tables(names: Sequence[str]) -> str:
 
 def shared_tables_warning(names: Sequence[str]) -> str:
     """For an approver whose review has not named these tables."""
-    return Message.warning("tables-shared", SHARED_TABLES, tables=listed_tables(names))
+    return Message.finding("tables-shared", SHARED_TABLES, tables=listed_tables(names))
 
 
 def few_rows_warning(counts: Mapping[str, tuple[int, int]]) -> list[str]:
@@ -47,7 +47,7 @@ def few_rows_warning(counts: Mapping[str, tuple[int, int]]) -> list[str]:
         return []
     shares = [f"{changed:,} of the {rows:,} rows of {name}" for name, (changed, rows) in sparse.items()]
     template = "a round changes only {shares}, so this member may be the only one that changes them. " + _REMEDY
-    return [Message.warning("rows-changed-alone", template, shares=listed_tables(shares))]
+    return [Message.finding("rows-changed-alone", template, shares=listed_tables(shares))]
 
 
 def exclusive_rows_warning(counts: Mapping[str, tuple[int, int]]) -> list[str]:
@@ -57,4 +57,4 @@ def exclusive_rows_warning(counts: Mapping[str, tuple[int, int]]) -> list[str]:
         return []
     shares = [f"{alone:,} of the {changed:,} trained rows of {name}" for name, (alone, changed) in exposed.items()]
     template = "in round 1, {shares} were changed by a single site. " + _REMEDY
-    return [Message.warning("rows-changed-alone", template, shares=listed_tables(shares))]
+    return [Message.finding("rows-changed-alone", template, shares=listed_tables(shares))]

@@ -65,7 +65,7 @@ class Clipper:
                 "{clipped}. A high share is normal, but a clipped gradient loses any weight that the loss gave it.",
                 clipped=clipped,
             )
-        return Message.warning(
+        return Message.finding(
             WEIGHTS_CLIPPED_CODE,
             "{clipped}, which cancels their weights. {remedy} Or raise max_grad_norm, which adds noise.",
             clipped=clipped,

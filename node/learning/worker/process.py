@@ -309,12 +309,12 @@ def _undefined_warnings(recipe: Recipe, fields: Mapping[str, Any] | None) -> lis
         return []
     if not evaluation.has_finite_outputs:
         template = "{metric} is undefined, because the model's outputs are not finite. Lower the learning rate."
-        return [Message.warning("outputs-not-finite", template, metric=evaluation.selected)]
+        return [Message.finding("outputs-not-finite", template, metric=evaluation.selected)]
     template = (
         "{metric} is undefined on this member's validation examples, so they do not help to select the model. If it is "
         "a ratio such as Dice or F1, return it from `evaluate` as (numerator, denominator), and use pooled_metrics."
     )
-    return [Message.warning("score-undefined", template, metric=evaluation.selected)]
+    return [Message.finding("score-undefined", template, metric=evaluation.selected)]
 
 
 def _report(request: ReportRequest, model: bytes) -> _Reply:

@@ -122,7 +122,7 @@ def _scan(
 
 def _notes(file_kind: str, columns: Sequence[Column], read_as: ReadAs) -> Iterator[str]:
     if labelled := [column.variable.name for column in columns if column.is_labelled]:
-        yield Message.note(
+        yield Message.finding(
             "labels-replace-codes",
             "value labels replace the codes in {columns}; to keep the codes, pass {--read-as codes}",
             columns=listed(labelled),

@@ -99,7 +99,7 @@ def hidden_notes(count: int, read_as: ReadAs) -> list[str]:
         return [Message.note("hidden-rows-skipped", "skipped the hidden rows ({count})", count=count)]
     if read_as.visible_only is not None or not count:
         return []
-    warning = Message.warning(
+    warning = Message.finding(
         HIDDEN_ROWS,
         "the sheet hides {count} of its rows, as a filter does, but all are read. To read only the visible rows, pass "
         "{visible}. To confirm all, pass {all}",
@@ -152,7 +152,7 @@ def _range_notes(chosen: DeclaredTable, tables: Sequence[DeclaredTable], marks: 
     if _has_all_values(chosen, marks):
         return []
     others = [str(table.area) for table in tables if table is not chosen]
-    warning = Message.warning(
+    warning = Message.finding(
         TABLE_RANGE,
         "reading only the Excel table in {table}, although the sheet has values in {used}{others}. To read other "
         "cells, pass {option}",

@@ -80,7 +80,7 @@ def test_another_registered_purpose_is_shown_with_the_proposals(review_of, work)
 @BOTH
 def test_only_known_routine_notes_go_under_details(review_of, work):
     routine, new = Message.note("read-as-missing", "routine"), Message.note("something-new", "new")
-    explicit = Message.warning("something-worse", "worse")
+    explicit = Message.finding("linkage-differencing", "worse")
 
     review = review_of(work, DATA, [routine, "plain", new, explicit])
 

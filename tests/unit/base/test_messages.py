@@ -33,7 +33,7 @@ def test_an_error_keeps_its_message_when_it_is_wrapped():
 
 
 def test_severity_does_not_depend_on_the_text():
-    warning = Message.warning("empty", "{column} is empty", column="WARNING: a")
+    warning = Message.finding("linkage-differencing", "{column} is empty", column="WARNING: a")
 
     assert is_warning("north: " + warning)
     assert without_label(warning) == "WARNING: a is empty"
@@ -41,7 +41,7 @@ def test_severity_does_not_depend_on_the_text():
 
 
 def test_a_printed_note_has_one_label():
-    assert as_note(Message.warning("empty", "age is empty")) == "WARNING: age is empty"
+    assert as_note(Message.finding("linkage-differencing", "age is empty")) == "WARNING: age is empty"
     assert as_note(Message.note("empty", "age is empty")) == "note: age is empty"
 
 

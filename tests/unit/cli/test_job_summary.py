@@ -85,7 +85,10 @@ def test_first_line_says_why_a_job_ended_before_its_last_round(show):
 
 
 def test_many_notes_and_line_breaks_fit_in_15_lines_with_warnings_first(show):
-    notes = [*(f"column {number}:\nno values" for number in range(30)), Message.warning("late", "a round was lost")]
+    notes = [
+        *(f"column {number}:\nno values" for number in range(30)),
+        Message.finding("round-result", "a round was lost"),
+    ]
 
     lines = show(TRAINING | {"name": "heart\ndone", "notes": notes})
 

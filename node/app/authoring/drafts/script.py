@@ -345,7 +345,7 @@ def _recipe_lines(
         lines.append(f'metric = {{ name = {to_toml(selection.name)}, direction = "{direction}" }}')
         return lines, f"The job's result is the model with the {best} `{selection.name}`."
     if runs_unedited:
-        return ["held_out = false"], Message.warning(
+        return ["held_out = false"], Message.finding(
             "selection-not-evident",
             "Lepton cannot tell whether higher or lower is better for {metrics}, so the result is the last round's "
             "model, and the scores are only in the script's output. To select the best model, return a `loss` from "
@@ -353,7 +353,7 @@ def _recipe_lines(
             metrics=_listed(list(metrics)),
             setting=shlex.quote(f'recipe.metric={{name={to_toml(other)}, direction="maximize"}}'),
         )
-    return [*lines, f"# {example}"], Message.warning(
+    return [*lines, f"# {example}"], Message.finding(
         NO_METRIC_CODE,
         "`evaluate` returns no loss, so the job cannot run yet. Set `metric` in the job file to one of the script's: "
         "{metrics}.",

@@ -46,7 +46,7 @@ def portable_arguments(
                 )
                 continue
             notes.append(
-                Message.warning(
+                Message.finding(
                     "argument-replaced",
                     "in the argument {argument}, each member's data path replaces {value}. If it is a name and not a "
                     "path, keep it by giving --data as an absolute path. Otherwise, write ./{value} in the argument.",

@@ -43,7 +43,7 @@ def declared_pins(script: Path) -> tuple[list[str], list[str]]:
     if not dropped:
         return list(pins), []
     more = len(dropped) - _SHOWN_MAX
-    note = Message.warning(
+    note = Message.finding(
         "pins-dropped",
         "the job keeps only requirements of the form NAME==VERSION or with a range, so it lacks: {lines}. Tell the "
         "other members what to install.",

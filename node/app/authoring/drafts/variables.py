@@ -21,7 +21,7 @@ def variable_notes(texts: Iterable[str]) -> list[str]:
     if not (names := sorted(name for name in lacking if not name.startswith(_SET_BY_LEPTON))):
         return []
     return [
-        Message.warning(
+        Message.finding(
             "variables-not-set",
             "your code or config uses environment variables that are set here, but not in a job: {names}. Unset "
             "them, and put any value that is no secret in an argument or the config.",

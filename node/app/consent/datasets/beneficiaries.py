@@ -22,7 +22,7 @@ def beneficiary_notes(state: Readable, used: Iterable[Used], members: Collection
             continue
         agreement = agreements.agreement(view(state, agreements.NAME), terms.agreement)
         if agreement is not None and (outsiders := sorted(set(members).difference(agreement.terms.parties))):
-            yield Message.warning(
+            yield Message.finding(
                 "outsiders-benefit",
                 "{outsiders} would benefit from {data} without being a party to its agreement {id}. That agreement "
                 "is too old to name its beneficiaries, so ask {owner} before you approve.",

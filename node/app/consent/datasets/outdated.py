@@ -83,7 +83,7 @@ class Derivations:
         relinked = [data for data in own if self.needs_others(data)]
         if len(relinked) < 2:
             return [self.warning(data) for data in outdated]
-        shared = Message.warning(
+        shared = Message.finding(
             "relinks-needed",
             "{names} are out of date, because a source has changed. To repeat their linkages and fetches, run: "
             "{lepton data rebuild} --relink",
@@ -95,27 +95,27 @@ class Derivations:
         """For a data set that is out of date. It names no source, because analysts may see it."""
         name = data.partition("/")[2]
         if data in self.stale_copies:
-            return Message.warning(
+            return Message.finding(
                 "copy-outdated",
                 "your copy of {data} is out of date, because its owner has a newer version. To update it, run: "
                 "{lepton data fetch} {data}",
                 data=data,
             )
         if proposer := self.other_proposer(data):
-            return Message.warning(
+            return Message.finding(
                 "partner-match-outdated",
                 "{name} is out of date until {org} repeats the linkage, because its source has changed",
                 name=name,
                 org=proposer,
             )
         if self.needs_others(data):
-            return Message.warning(
+            return Message.finding(
                 "relink-needed",
                 "{name} is out of date, because a source has changed. To repeat its linkages and fetches, run: "
                 "{lepton data rebuild} --relink",
                 name=name,
             )
-        return Message.warning(
+        return Message.finding(
             "join-outdated",
             "the join {name} is out of date, because a source has changed. To update it, run: "
             "{lepton data rebuild} {name}",

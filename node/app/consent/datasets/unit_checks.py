@@ -81,7 +81,7 @@ def _units_of(declared: Mapping[str, SchemaColumn], wanted: Iterable[str]) -> di
 
 
 def _warning(facts: Mapping[str, str]) -> str:
-    return Message.warning(
+    return Message.finding(
         "units-may-differ",
         "{column} is in {unit!r} in the schema of {data}, but in {expected!r} in {source}. Values are not converted, "
         "so check that these are the same unit",

@@ -104,7 +104,7 @@ def package_notes(source: str, environment: Environment | None, *, is_remote: bo
     if environment is None:
         require_installed(source)
         return version_warnings(source, OWN_PACKAGES)
-    place = Message.note("environment-used", "the program runs in the environment {name}", name=environment.name)
+    place = Message.finding("environment-used", "the program runs in the environment {name}", name=environment.name)
     if is_remote and not environment.path.exists():
         return [Message(place, ", which only the cluster has, so its versions were not compared with the program's")]
     packages = environment.inspect().packages

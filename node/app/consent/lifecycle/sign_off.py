@@ -2,6 +2,7 @@
 
 - With `[approvals] people = 2`, it needs an equal approval by another person, and neither may be the proposer.
 - With one person, the proposer may approve only as an administrator, or with a command on the server.
+- Each approver must have accepted the findings that stop it. Two approvers must accept the same ones.
 """
 
 import time
@@ -9,10 +10,11 @@ from collections.abc import Sequence
 from typing import Final, Literal
 
 from node.app.consent.lifecycle.in_progress import OVERTAKEN, later_stops
-from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
+from node.app.folder.audit_trail import ACCEPTED_EVENT, AuditTrail, TrailUnwritable
 from node.app.folder.first_approvals import SERVER, Decision, FirstApproval, FirstApprovals, Proposers
 from node.app.folder.settings import Folder
 from node.app.folder.users import OWNER, Users
+from node.base.findings.acceptance import ACCEPTED, stop_message, unaccepted
 from node.edge.rpc import AWAITS_SECOND, OperatorRefusal, Outcome
 from node.edge.rpc.actor import Actor, caller
 from node.edge.rpc.remarks import REMARKS
@@ -80,8 +82,11 @@ class SignOff:
 
         Raises `AwaitsSecond` or `OperatorRefusal`.
         """
+        decision = decision.accepting(ACCEPTED.get())
         try:
             self.require_not_proposer(decision.subject)
+            if findings := unaccepted(notes, decision.accepted):
+                raise OperatorRefusal(stop_message(findings))
             if any(stop.name.subject == decision.subject for stop in later_stops()):
                 raise OperatorRefusal(OVERTAKEN)
             first = self.first_approvals.get(decision)
@@ -97,6 +102,8 @@ class SignOff:
                 raise AwaitsSecond(decision, (*notes, _REPEATED))
             if comment := REMARKS.get().comment:
                 self._trail.require("commented", actor=caller(), **decision.trail_fields, comment=comment)
+            if decision.accepted:
+                self._trail.require(ACCEPTED_EVENT, actor=caller(), **decision.trail_fields, accepted=decision.accepted)
             if not self.needs_two:
                 return
             if first is None or not is_same:

@@ -16,10 +16,12 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from node.app.consent.entries.acceptances import acceptance_entries
 from node.app.folder.lock import is_locked_by_another
 from node.app.folder.settings import FOLDER_TAG, Folder
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import digest
+from node.base.findings.acceptance import ACCEPTED
 from node.core.permits import Entry, Journal, Kind, Permit, Release, Stop
 from node.core.permits.lineage import Copy, Derivation, Exclusion, Replacement
 from node.edge.rpc.actor import ACTOR
@@ -109,6 +111,7 @@ class JournalFile:
                 self._is_writing = is_upgraded
                 try:
                     entries = [_attributed(entry) for entry in decide(journal)]
+                    entries += _acceptances(journal, entries)
                     if not is_upgraded and not all(map(_fits_format_4, entries)):
                         raise _earlier_daemon_error(self._folder)
                     if self._tag() == _FORMAT_5_TAG and not all(map(_fits_format_5, entries)):
@@ -369,6 +372,12 @@ def _insert(connection: sqlite3.Connection, entries: Iterable[Entry], length: in
         content = encode(_Row(replace(entry, time_ms=entry.time_ms or now_ms)))
         checksum = _checksum(checksum, content)
         connection.execute("INSERT INTO entries VALUES (?, ?, ?)", (number, content, checksum))
+
+
+def _acceptances(journal: Journal, entries: Iterable[Entry]) -> list[Release]:
+    """What the caller accepts is stored with each permit that it gives."""
+    names = dict.fromkeys(entry.name for entry in entries if isinstance(entry, Permit))
+    return [release for name in names for release in acceptance_entries(journal, name, ACCEPTED.get())]
 
 
 def _attributed(entry: Entry) -> Entry:

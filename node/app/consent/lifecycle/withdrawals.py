@@ -61,7 +61,7 @@ class Withdrawal:
     def pending_notes(self, *, has_effect: bool) -> tuple[str, ...]:
         """What to tell the operator while the ledger doesn't have the call."""
         if not has_effect:
-            warning = Message.warning(
+            warning = Message.finding(
                 "nothing-to-withdraw",
                 "this member's copy of the ledger has nothing that the {title} takes back, so check the names "
                 "and ids. It is stored anyway, in case that copy is out of date.",

@@ -136,7 +136,7 @@ class Retention(Capability):
         fields = {"id": deadline.id.hex()[:8], "name": deadline.name, "day": day_before(deadline.until_ms)}
         wall_ms = self._clock.now().wall_ms
         if deadline.id in self._failed:
-            return Message.warning(
+            return Message.finding(
                 "purge-failed",
                 "{name} ({id}) was to be kept until {day}, but its files cannot be deleted. The daemon's log says why.",
                 **fields,
@@ -144,7 +144,7 @@ class Retention(Capability):
         if wall_ms < deadline.until_ms:
             return Message.note("purge-announced", "{name} ({id}) will be purged after {day}.", **fields)
         if wall_ms > self._countdown.confirmed_ms + LEAP_MS:
-            return Message.warning(
+            return Message.finding(
                 "purge-awaits-clock",
                 "{name} ({id}) is kept until {day}. That has passed by this machine's clock, but the ledger's time is "
                 "earlier. Check the clock, and the connection to the other members.",

@@ -57,7 +57,7 @@ def approval_notes(job: JobView, examples: int, policy: EgressPolicy) -> Iterato
     if examples >= REPORTED_ROWS_MIN:
         yield Message.note("examples-scored", "your score rests on {count:,} examples", count=examples)
         return
-    yield Message.warning(
+    yield Message.finding(
         "few-examples-scored",
         "your score rests on fewer than {minimum} examples ({count}), so it is imprecise and says more about each",
         minimum=REPORTED_ROWS_MIN,

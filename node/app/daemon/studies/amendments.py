@@ -200,7 +200,7 @@ def omission_notes(earlier: Sequence[Earlier], plan: Plan, omit: Collection[str]
         changed |= {name for name in switched if name in old.columns or spellings([name], old.columns)}
     risk = "your own sums despite the masks, even counts below k"
     notes = [f"a query of an omitted column lacks your rows, so comparing it with others can reveal {risk}"]
-    warning = Message.warning(
+    warning = Message.finding(
         "omissions-changed",
         "you change whether you omit {columns}, after the study has had queries. Repeating one of them can "
         "reveal {risk}. To avoid that, keep your earlier choice, or withdraw",
@@ -266,7 +266,7 @@ def separate_study_notes(others: Sequence[TableUse]) -> list[str]:
         return []
     ids = ", ".join(dict.fromkeys(use.study.hex()[:8] for use in others))
     return [
-        Message.warning(
+        Message.finding(
             "separate-study",
             "this is not a version of your other studies of this table ({studies}). It shares no options or limits "
             "with them, and withdrawing from them doesn't end it",

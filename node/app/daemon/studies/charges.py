@@ -44,7 +44,7 @@ def budget_notes(state: StateReader, study: StudyView, data: str) -> list[str]:
     ]
     if cost >= left:
         notes.append(
-            Message.warning(
+            Message.finding(
                 "budget-may-be-used-up",
                 "the study can use up that budget, which leaves nothing for other studies or training jobs",
             )

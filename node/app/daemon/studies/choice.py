@@ -130,7 +130,7 @@ class StudyChooser:
         notes: list[str] = []
         if kept := [text for text in before if text in now]:
             notes.append(
-                Message.note(
+                Message.finding(
                     "options-kept",
                     "these options of your earlier approval still apply: {options}",
                     options=" ".join(kept),
@@ -138,12 +138,12 @@ class StudyChooser:
             )
         if dropped := [text for text in before if text not in now]:
             notes.append(
-                Message.warning(
+                Message.finding(
                     "options-dropped", "these options no longer apply: {options}", options=" ".join(dropped)
                 )
             )
         notes += [
-            Message.warning(
+            Message.finding(
                 "approval-record-lost",
                 "the record of your approval of study {study} is lost, so the options that you added there, such as "
                 "{--omit}, no longer apply",
@@ -181,7 +181,7 @@ class StudyChooser:
             # A replacement can have earlier rows than the latest version, although its number is higher.
             if latest.number != now.number:
                 notes.append(
-                    Message.warning(
+                    Message.finding(
                         "newer-version-unused",
                         "this approval uses version {used} of {data}, although version {latest} is newer. To use that, "
                         "pass {option}",

@@ -34,12 +34,12 @@ from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import Used
 
-FOLLOWING: Final = Message.warning(
+FOLLOWING: Final = Message.finding(
     "study-followed",
     "your daemon will approve refreshes of this study by itself, with every later version of this data set. "
     "Comparing the results of two versions reveals the rows that changed, even a single one",
 )
-ENDS: Final = Message.warning(
+ENDS: Final = Message.finding(
     "following-ends",
     "your daemon stops following this study once this version takes effect, because its terms or data differ. To go "
     "on, pass {--follow}",

@@ -55,7 +55,7 @@ class OwnerConsent:
             return [*self._stop_warnings(study, table), *self._joining_warnings(study)]
         if len(study.terms.owners) == 1:
             return []
-        waiver = Message.warning(
+        waiver = Message.finding(
             "study-not-exclusive",
             "this study is not exclusive: the other owners may use the same tables in studies without you. Comparing "
             "projects can reveal your sums, even those of a single row. Approving waives your veto over such studies",
@@ -71,7 +71,7 @@ class OwnerConsent:
                 continue
             exposed = self._exposed(study, other, approved)
             if exposed and self._uses(other, table):
-                warning = Message.warning(
+                warning = Message.finding(
                     "stops-other-study",
                     "this study is exclusive, so after its first query your daemon stops answering study {study} "
                     "({name}), which has the same table. To prevent that, each of {owners} must run "
@@ -93,7 +93,7 @@ class OwnerConsent:
             and not set(other.terms.owners).isdisjoint(study.terms.owners)
             and (other.asked or self._is_open(other))
         ]
-        warning = Message.warning(
+        warning = Message.finding(
             "owners-in-other-studies",
             "other data owners are in studies without you ({studies}). If they use the same tables there, "
             "comparing results reveals your sums, even those of a single row. Approving accepts that",

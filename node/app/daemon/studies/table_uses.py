@@ -76,7 +76,7 @@ def row_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> lis
     ids = [id_ for id_, (other, *other_rows) in choices if other == sheet and other_rows != rows]
     if not ids:
         return []
-    warning = Message.warning(
+    warning = Message.finding(
         "other-rows-of-sheet",
         "studies have had queries on other rows of this sheet ({studies}). Subtracting their results reveals the sums "
         "of the rows that differ, even if these are few",
@@ -90,7 +90,7 @@ def form_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> li
     ids = [id_ for id_, hints in _queried(uses) if redcap_choice(hints) != redcap_choice(read_as)]
     if not ids:
         return []
-    warning = Message.warning(
+    warning = Message.finding(
         "other-form-or-event",
         "studies have had queries on another form or event of this REDCap export ({studies}). Its rows can have the "
         "same patients' values, so subtracting the results can reveal those of a few patients",
@@ -117,7 +117,7 @@ def level_warnings(uses: Iterable[TableUse], level: str, family: str) -> list[st
     ids = ", ".join(others.values())
     if level == "private":
         return [
-            Message.warning(
+            Message.finding(
                 "table-in-non-private-studies",
                 "this table is also in studies that are not private ({studies}). The guarantee doesn't cover their "
                 "results",
@@ -126,7 +126,7 @@ def level_warnings(uses: Iterable[TableUse], level: str, family: str) -> list[st
         ]
     other_level = "guarded" if level == "exact" else "exact"
     return [
-        Message.warning(
+        Message.finding(
             "table-in-other-studies",
             "this table is also in {level} studies ({studies}). The rules of a guarded study don't protect it from "
             "anyone who gets exact results",

@@ -8,7 +8,7 @@ from node.app.daemon.studies.table_uses import TableUse
 from node.app.folder.selections import SelectedDataSet
 from node.base.messages import Message
 
-EXPOSURE = Message.warning(
+EXPOSURE = Message.finding(
     "exclusion-exposes-persons",
     "comparing new results with earlier ones can expose the excluded persons: that they were in your data, and "
     "their values. Dropping further rows doesn't prevent it. Approving accepts that",
@@ -57,7 +57,7 @@ def version_warnings(versions: Sequence[tuple[SelectedDataSet, Compared]], k: in
 
 
 def _version_warning(other: SelectedDataSet, compared: Compared, k: int) -> str:
-    warning = Message.warning(
+    warning = Message.finding(
         "other-version-in-use",
         "this or another study also uses version {version} of {data}, and {rule}. Comparing results reveals the sums "
         "of the {rows:,} rows that differ, and a row's values if it is alone in its group",
@@ -73,7 +73,7 @@ def _version_warning(other: SelectedDataSet, compared: Compared, k: int) -> str:
 
 def uncompared_warning(other: SelectedDataSet, reason: str, k: int) -> str:
     """For a version that was removed, or that cannot be read with this approval's options."""
-    return Message.warning(
+    return Message.finding(
         "versions-not-compared",
         "cannot compare this data with version {version} of {data}, which another study uses ({reason}). "
         "Comparing results reveals the sums of the rows that differ, so approve only if at least {k} do",

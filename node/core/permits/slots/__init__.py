@@ -12,6 +12,7 @@ from node.core.permits.slots.data import (
     TaskVersionSlot,
 )
 from node.core.permits.slots.facts import (
+    AcceptedSlot,
     DeadlineSlot,
     FingerprintSlot,
     NumberSlot,
@@ -36,6 +37,7 @@ from node.core.permits.slots.jobs import (
 from node.core.permits.slots.slot import Slot, SlotKey, parse_slot
 
 __all__ = [
+    "AcceptedSlot",
     "ApprovedInputsSlot",
     "ApprovedRunSlot",
     "CommitmentSlot",

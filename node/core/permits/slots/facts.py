@@ -97,6 +97,18 @@ class OutsideSlot(Slot):
 
 
 @dataclass(frozen=True, slots=True)
+class AcceptedSlot(Slot):
+    """Marks a finding that the approvers of a permit have accepted, as `CODE` or `CODE:COLUMN`."""
+
+    KEY = "permit {permit} accepts {finding}"
+    DESCRIPTION = "the acceptance of {finding} for the permit {permit:.8}"
+    HAS_LEFT = False
+
+    permit: bytes
+    finding: str
+
+
+@dataclass(frozen=True, slots=True)
 class TotalSlot(Slot):
     """Raises an account to the total that another record shows."""
 

@@ -32,7 +32,7 @@ def averaging_warnings(layers: Sequence[TrainedStatistics]) -> list[str]:
         return []
     more = len(names) - _NAMES_SHOWN_MAX
     return [
-        Message.warning(
+        Message.finding(
             "average-differs",
             "even with one member, the global model would not have the trained values of {tensors} and their "
             "variances. Pooling expects running statistics to change only by forward passes, so don't reset or assign "

@@ -38,7 +38,7 @@ def unit_warnings(
     """
     for name, reason in outside_model(preprocessing, rows.part(selected)).items():
         if name not in accepted and name != preprocessing.recipe.label_name:
-            yield Message.warning(
+            yield Message.finding(
                 "future-out-of-range",
                 "column {name}: in the future steps, {reason}. Check the unit at the end of the log. If it is correct, "
                 "add {accept_range}",
@@ -65,7 +65,7 @@ def _other_periods(recipe: Recipe, clock: Clock, future: Timeline) -> Iterator[s
     is_stale = limits <= starts.times[median]
     is_ahead = starts.times >= limits[median]
     for differs in filter(np.any, (is_stale, is_ahead)):
-        yield Message.warning(
+        yield Message.finding(
             "forecast-periods-differ",
             "the forecast starts at {start}{where}, but at {usual}{elsewhere}. Check the end of the log for missing "
             "rows and mistyped times",
@@ -88,7 +88,7 @@ def _empty_lags(recipe: Recipe, future: Rows) -> Iterator[str]:
     lacks_lag = np.any([future.is_missing(name) for name in recent], axis=0)
     groups = np.flatnonzero(2 * np.bincount(timeline.groups, lacks_lag) > np.bincount(timeline.groups))
     if len(groups):
-        yield Message.warning(
+        yield Message.finding(
             "recent-lags-empty",
             "most future steps lack recent lags of {label}{where}, so the forecast may be poor. Check the end of the "
             "log for a gap or a mistyped time",

@@ -78,7 +78,7 @@ def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str, *,
         is_early, short = lack_history(reach)
         needs = f"the model's features look back {span_of(reach, kind_of(step))} in column {recipe.time}"
         if len(short):
-            yield Message.warning(
+            yield Message.finding(
                 "log-too-short",
                 "the log is too short{where}: {needs}. Predictions may be poor; add earlier rows if there are any",
                 where=in_groups(recipe, used, short, shows_ids=shows_ids),

@@ -1,0 +1,16 @@
+"""All declared findings. `docs/reference/findings.md` is generated from them."""
+
+from typing import Final
+
+from node.base.findings import jobs, models, programs, scripts, sharing, studies, tables
+
+TOPICS: Final = {
+    "Tables and data sets": tables.DECLARED,
+    "Jobs and their drafts": jobs.DECLARED,
+    "Scripts: drafts, evaluations and exports": programs.DECLARED,
+    "Scripts: training": scripts.DECLARED,
+    "Models, forecasts and predictions": models.DECLARED,
+    "Studies": studies.DECLARED,
+    "Sharing, opt-outs, linkages and lending": sharing.DECLARED,
+}
+DECLARATIONS: Final = {declaration.code: declaration for declared in TOPICS.values() for declaration in declared}
