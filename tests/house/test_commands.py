@@ -12,7 +12,12 @@ from typer.main import get_command
 from node.cli.main import lepton
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")), *sorted(ROOT.glob("node/**/*.md"))]
+PAGES = [
+    ROOT / "README.md",
+    ROOT / "CHANGELOG.md",
+    *sorted(ROOT.glob("docs/**/*.md")),
+    *sorted(ROOT.glob("node/**/*.md")),
+]
 SHELL = re.compile(r"^```sh.*?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TYPED = re.compile(r"(?:^|[(\s])(scripts/spawn(?: .*)?|lepton .*)$")
 SHELL_SYNTAX = re.compile(r' (?:<|>|\||&&) (?=[^"]*(?:"[^"]*"[^"]*)*$)|; done$')

@@ -10,7 +10,16 @@ from typing import Any
 FENCE = re.compile(r"^```(\w+) (?:run|file=(\S+))$", re.MULTILINE)
 """The marks of blocks that the tests execute."""
 LINK = re.compile(r"(?<!!)\[([^\]]+)\]\((?!https?:|#)([^)#]+)(#[^)]*)?\)")
-SOURCES = ("README.md", "SECURITY.md", "docs/**/*.md", "docs/**/*.png", "docs/**/*.svg", "docs/*.ipynb", "node/**/*.md")
+SOURCES = (
+    "README.md",
+    "CHANGELOG.md",
+    "SECURITY.md",
+    "docs/**/*.md",
+    "docs/**/*.png",
+    "docs/**/*.svg",
+    "docs/*.ipynb",
+    "node/**/*.md",
+)
 INDEX = "docs/index.md"
 MOVED = "# This page has moved\n"
 """The title of a page that only keeps the links of released versions working. The navigation omits such pages."""
