@@ -3,10 +3,11 @@
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any
 
+from node.api.accepting import takes_accept
 from node.api.arguments import check_reason, parse_digest
 from node.api.datasets.column_names import check_draft_header
 from node.api.datasets.local_data import file_or_data_set
@@ -15,6 +16,8 @@ from node.api.oversight.comments import commenting
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Outputs, Status
 from node.api.tables import find_schema
+from node.api.training.drafts import Draft as Draft
+from node.api.training.drafts import Tried as Tried
 from node.api.training.files import fetch_shared_files
 from node.api.training.outputs import delete_outputs, list_outputs
 from node.api.training.queue_notices import with_queue_notices
@@ -22,7 +25,7 @@ from node.app.authoring.files.jobfile import JobFile, terms_from_file
 from node.app.authoring.files.protection_tables import UPGRADE
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.base.findings.acceptance import accepting
+from node.base.findings.acceptance import ACCEPTED, accepting, require_accepted
 from node.base.read_hints import code_hints, header_hints
 from node.edge.rpc import Outcome
 from node.learning.spec.families import DRAFTABLE, LINEAR, TABULAR
@@ -30,49 +33,8 @@ from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 
-if TYPE_CHECKING:
-    # Imported lazily: they load pyarrow and torch.
-    from node.app.authoring.drafts.job import JobDraft
-    from node.learning.evaluation.dry_run import Trial
-
 ACTIVE = ("proposed", "preparing", "training")
 WATCH_INTERVAL_S = 0.5
-
-
-@dataclass(frozen=True, slots=True)
-class Draft:
-    """A job drafted from a table or a schema."""
-
-    source: str
-    job: "JobDraft"
-
-    def text(self, file: Path | str, *, name: str = "", purpose: str = "", epsilon: float | None = None) -> str:
-        """Render the job as TOML for editing. `file` is the path that it will be saved under.
-
-        With `epsilon`, the job is differentially private. Its ranges and categories must then be public knowledge.
-        """
-        label = f"the risk of {self.job.event}" if self.job.event else self.job.label.name
-        return self.job.text(
-            source=self.source,
-            out=str(file),
-            name=name or f"Predict {label}",
-            purpose=purpose or f"to predict {label}",
-            epsilon=epsilon,
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class Tried:
-    """The result of a local-only dry run."""
-
-    terms: training.JobTerms
-    trial: "Trial"
-    secure: bool | Literal["auto"] = False
-    """Whether updates would be masked; "auto" if that depends on the network."""
-    minimum: int | None = None
-    """The job's `minimum`; None if it depends on the network."""
-    bits: int = 32
-    """The width of an update's values, in the smallest network that suits the job."""
 
 
 class Jobs:
@@ -119,6 +81,7 @@ class Jobs:
                 return
             await asyncio.sleep(WATCH_INTERVAL_S)
 
+    @takes_accept
     async def draft(
         self,
         table: Path | str | None = None,
@@ -137,6 +100,7 @@ class Jobs:
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
         accept_header: bool = False,
+        accept: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Draft:
         """Draft a job without publishing it. Save `draft.text(...)` to a file, edit it, then propose it.
@@ -157,6 +121,7 @@ class Jobs:
             missing: `COLUMN=CODE` for missing-value codes that only this table has. They stay out of the job.
             real: `COLUMN=VALUE` for real values that look like such codes.
             accept_header: Accept column names that resemble the rows.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
             progress: Called with the bytes read and the total.
         """
         # Imported lazily: loads pyarrow.
@@ -176,7 +141,7 @@ class Jobs:
                 raise InvalidArgument("missing codes and real values describe a table; a draft from a schema has none")
             source, columns = await find_schema(self._session, schema)
             drafted = draft_from_schema(source, columns, label, event, family=family, series=series)
-            return Draft(source, replace(drafted, protocol=protocol, is_linear=model == LINEAR))
+            return Draft(source, replace(drafted, protocol=protocol, is_linear=model == LINEAR), ACCEPTED.get())
         async with file_or_data_set(self._session, table, shows_rows=False) as path:
             await run_in_thread(lambda: check_draft_header(self._session, table, path, hints))
             size = await run_in_thread(lambda: file_source(path).size_bytes)
@@ -192,8 +157,10 @@ class Jobs:
                 )
             )
         progress(size, size)
-        return Draft(path.name, replace(drafted, protocol=protocol, is_linear=model == LINEAR))
+        require_accepted(drafted.notes)
+        return Draft(path.name, replace(drafted, protocol=protocol, is_linear=model == LINEAR), ACCEPTED.get())
 
+    @takes_accept
     async def try_out(
         self,
         file: Path | str,
@@ -206,6 +173,7 @@ class Jobs:
         read_as: Sequence[str] = (),
         environment: Path | str = "",
         site_arguments: Sequence[str] = (),
+        accept: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Tried:
         """Dry-run a job on local data, to see its metrics and what it would send to other members.
@@ -221,13 +189,14 @@ class Jobs:
             read_as: As in `approve`.
             environment: The virtual environment for a program: its folder, or its name in node.toml.
             site_arguments: As in `approve`.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
             progress: Called with the rounds completed and the total.
         """
         # Imported lazily: loads torch.
         from node.api.training.dry_runs import dry_run
 
         file, session = Path(file), self._session
-        job = JobFile.read(file, warn=session.say, rounds=rounds)
+        job = JobFile.read(file, warn=session.report, rounds=rounds)
         terms, proposal = job.terms(file), job.check(file)
         hints = (*read_as, *code_hints(missing, real))
         trial = await dry_run(
@@ -252,6 +221,7 @@ class Jobs:
         """Parse a job file. Raises `JobFileError` or `LearnerError` if the job is invalid."""
         return terms_from_file(Path(file), rounds=rounds, warn=self._session.say)
 
+    @takes_accept
     async def propose(
         self,
         file: Path | str,
@@ -263,6 +233,7 @@ class Jobs:
         patience: int | None = None,
         start_with: int | None = None,
         environment: Path | str = "",
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Propose a job. The file's contents, except comments, become permanently visible to all members.
 
@@ -277,6 +248,7 @@ class Jobs:
             patience: Stop early after this many rounds without improvement.
             start_with: The number of approvals with which `start` may be called.
             environment: As in `try_out`. It builds a program's initial model, and is no part of the job.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Returns:
             The outcome, whose `id` is the job's id. Its `notes` say how `secure = "auto"` was resolved.
@@ -291,7 +263,7 @@ class Jobs:
         file, session = Path(file), self._session
         job = JobFile.read(
             file,
-            warn=session.say,
+            warn=session.report,
             rounds=rounds,
             participants=participants,
             minimum=minimum,
@@ -306,8 +278,14 @@ class Jobs:
         )
         return await publish(session, replace(proposal, terms=terms), protocol)
 
+    @takes_accept
     async def propose_prepared(
-        self, job: Mapping[str, Any], start: Path | None = None, files: Sequence[Path] = ()
+        self,
+        job: Mapping[str, Any],
+        start: Path | None = None,
+        files: Sequence[Path] = (),
+        *,
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Propose a job that was prepared on another machine, as a remote client's `propose` does.
 
@@ -317,28 +295,43 @@ class Jobs:
             job: The job file as a JSON object, with a program's `source` instead of its `file`.
             start: A program's initial parameters, as float32 tensors in safetensors format.
             files: The extra files that the job shares, in any order.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
         """
         # Imported lazily: loads the training engine.
-        from node.api.training.proposals import accept
+        from node.api.training.proposals import receive
 
-        return await accept(self._session, job, start, files)
+        return await receive(self._session, job, start, files)
 
+    @takes_accept
     async def continue_from(
-        self, job: str, *, rounds: int | None = None, participants: Sequence[str] = (), without: Sequence[str] = ()
+        self,
+        job: str,
+        *,
+        rounds: int | None = None,
+        participants: Sequence[str] = (),
+        without: Sequence[str] = (),
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Propose a job that resumes from a finished job's model, with the same terms and protections.
 
         `participants` adds members, who receive that model, and `without` removes some. Another member that left the
         job must be named in one of them. A private job pays its privacy cost again. For trees,
-        `rounds` is the number of boosting rounds to add.
+        `rounds` is the number of boosting rounds to add. `accept` is as in `approve`.
         """
         # Imported lazily: loads the training engine.
         from node.api.training.continuations import propose_continuation
 
         return await propose_continuation(self._session, await self.get(job), rounds, participants, without)
 
+    @takes_accept
     async def evaluate(
-        self, model: Path | str, participants: Sequence[str], *, metrics: Sequence[str] = (), purpose: str = ""
+        self,
+        model: Path | str,
+        participants: Sequence[str],
+        *,
+        metrics: Sequence[str] = (),
+        purpose: str = "",
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Propose a job that scores a finished model on other members' data, without training.
 
@@ -349,6 +342,7 @@ class Jobs:
             participants: The members that score the model. They receive it, and need not have trained it.
             metrics: Up to 16 names. Defaults to the built-in metrics, and those that the model's job named.
             purpose: Defaults to the purpose of the model's job.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
         """
         # Imported lazily: loads the training engine.
         from node.api.training.evaluations import propose_evaluation

@@ -164,6 +164,11 @@ class Session:
                 question = _with_readers(question, note)
         self.ask(question)
 
+    def report(self, note: str) -> None:
+        """Say a note before an act. Raises `FindingError` if it stops that act."""
+        require_accepted([note])
+        self.say(note)
+
     def readers_notes(self, parties: Iterable[str]) -> tuple[str, ...]:
         """A note that names the members other than this one and `parties`, if there are any."""
         # Imported lazily: most calls don't open the ledger's file.

@@ -100,7 +100,7 @@ async def propose(request: Request, member: Member, draft: str, **form: Any) -> 
         if (changed.text, set(changed.participants)) != (reviewed.text, set(reviewed.participants)):
             raise InvalidArgument("Nothing was proposed yet, because you changed the job. Review it, and propose it.")
         document = await run_in_thread(lambda: _without(_document(changed), changed.without))
-        outcome = await member.jobs.propose_prepared(document)
+        outcome = await member.jobs.propose_prepared(document, accept=form.get("accept", ()))
     except ExplainedError as error:
         is_pending = isinstance(error, NotAccepted) and not error.outcome.final
         if is_pending or isinstance(error, Unconfirmed):

@@ -11,6 +11,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
 
+from node.api.accepting import takes_accept
 from node.api.errors import InvalidArgument
 from node.api.jobs import ACTIVE, Jobs
 from node.api.model_cards import ModelCards
@@ -49,7 +50,8 @@ class RemoteJobs(Jobs):
             job = details["id"]
             await asyncio.sleep(WATCH_INTERVAL_S)
 
-    async def propose(self, file: Path | str, **overrides: Any) -> Outcome:
+    @takes_accept
+    async def propose(self, file: Path | str, *, accept: Sequence[str] = (), **overrides: Any) -> Outcome:
         # Imported lazily: loads the training engine.
         from node.api.training.proposals import prepare
 
@@ -57,12 +59,18 @@ class RemoteJobs(Jobs):
         session, environment = self._session, overrides.pop("environment", "")
         protocol = (await session.call("member.status"))["protocol"]
         prepared = await run_in_thread(
-            lambda: prepare(Path(file), overrides, session.folder, protocol, environment, session.say)
+            lambda: prepare(Path(file), overrides, session.folder, protocol, environment, session.report)
         )
         return await self._upload(prepared.job, prepared.start, prepared.files)
 
+    @takes_accept
     async def propose_prepared(
-        self, job: Mapping[str, Any], start: Path | None = None, files: Sequence[Path] = ()
+        self,
+        job: Mapping[str, Any],
+        start: Path | None = None,
+        files: Sequence[Path] = (),
+        *,
+        accept: Sequence[str] = (),
     ) -> Outcome:
         return await self._upload(job, start, files)
 

@@ -27,7 +27,7 @@ async def propose_continuation(
     if absent := [org for org in orgs if org not in members]:
         options_to_add = " ".join(f"--without {org}" for org in absent)
         raise InvalidArgument(f"{absent[0]} is not a member of this network; to continue, add: {options_to_add}")
-    folder, say = Folder(session.folder), session.say
+    folder, say = Folder(session.folder), session.report
     inherited = set(orgs) - {session.settings.org, *named}
     await run_in_thread(lambda: require_approved(journal_of(folder).read(), previous["id"], inherited))
     protocol = (await session.client.status())["protocol"]

@@ -11,6 +11,7 @@ from node.api.training.outputs import require_unused
 from node.app.authoring.files.jobfile import JobFile
 from node.app.jobs.terms import site_argument_notes
 from node.app.tasks.allowlist import command_notes, local_learner
+from node.base.findings.acceptance import require_accepted
 from node.base.ml.precision import zeros_warnings
 from node.base.read_hints import describe_inapplicable
 from node.engine.training.algorithms.averaging_check import averaging_warnings
@@ -69,4 +70,6 @@ async def dry_run(
     bits = proposal.bits_for(trial.update_values)
     if replace(proposal.aggregation, bits=bits).has_scales:
         warnings += zeros_warnings(trial.with_zeros, bits)
-    return replace(trial, notes=(*notes, *site_argument_notes(choices), *trial.notes, *warnings))
+    trial = replace(trial, notes=(*notes, *site_argument_notes(choices), *trial.notes, *warnings))
+    require_accepted(trial.notes)
+    return trial

@@ -57,7 +57,7 @@ async def propose_evaluation(
         template = (
             "the script keeps tensors such as {name} at each member, so they are untrained at any that did not train it"
         )
-        session.say(Message.finding("excluded-layers-missing", template, name=excluded[0]))
+        session.report(Message.finding("excluded-layers-missing", template, name=excluded[0]))
     beside = Path(model).parent if is_model_file(model) else None
     await run_in_thread(lambda: stage_model(folder, terms, file, beside))
     if job is not None:

@@ -6,8 +6,8 @@
 2. `ready_to_propose` builds a program's initial model, and stages the files that the participants will fetch.
 3. `publish` has the daemon sign and submit the transaction, whose id becomes the job's id.
 
-A remote proposal has two halves instead: `prepare` on the proposer's machine, and `accept` at the member. Only
-`prepare` reads the proposer's files and runs its code. `accept` treats the result as hostile.
+A remote proposal has two halves instead: `prepare` on the proposer's machine, and `receive` at the member. Only
+`prepare` reads the proposer's files and runs its code. `receive` treats the result as hostile.
 
 Rules:
 
@@ -38,6 +38,7 @@ from node.app.authoring.files.program_table import names_local_file
 from node.app.authoring.files.script_features import compatibility_note, require_protocol
 from node.app.folder.settings import Folder
 from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, stage
+from node.base.findings.acceptance import require_accepted
 from node.edge.rpc import Outcome
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.about import texts_of
@@ -87,12 +88,12 @@ def prepare(
     return Prepared(document, start, list(shared_by_digest.values()))
 
 
-async def accept(session: Session, document: Mapping[str, Any], start: Path | None, files: Sequence[Path]) -> Outcome:
+async def receive(session: Session, document: Mapping[str, Any], start: Path | None, files: Sequence[Path]) -> Outcome:
     """Validate, stage and publish what `prepare` returned. Raises `ExplainedError`."""
     if names_local_file(document):
         raise JobFileError("a remote proposal cannot name a file on the server; include the program's `source`")
     checked = await run_in_thread(lambda: check_document(_UPLOADED, document))
-    job = await run_in_thread(lambda: JobFile.read(_UPLOADED, checked, session.say))
+    job = await run_in_thread(lambda: JobFile.read(_UPLOADED, checked, session.report))
     proposal, protocol = await for_network(session, job, _UPLOADED)
     start_file, shared = await run_in_thread(lambda: check_uploads(proposal.terms.recipe, start, files))
     program = JobSpec.parse(proposal.terms.recipe).program
@@ -118,7 +119,7 @@ async def for_network(session: Session, job: JobFile, file: Path) -> tuple[JobPr
     await run_in_thread(lambda: require_protocol(spec, protocol))
     note = await run_in_thread(lambda: compatibility_note(spec, protocol))
     if note:
-        session.say(note)
+        session.report(note)
     return proposal, protocol
 
 
@@ -130,6 +131,7 @@ async def publish(
     if spec.program is not None and not spec.recipe.follows_pytorch:
         session.say(OLDER_TRAINING_NOTE)
     method, payload = proposal.call(protocol)
+    require_accepted(proposal.notes)
     parties: tuple[str, ...] = proposal.terms.participants
     if not parties:
         # A job that names no participants is for all voting members.

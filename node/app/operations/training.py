@@ -9,6 +9,7 @@ from node.app.operations.arguments import (
     APPROVAL_DATA,
     APPROVAL_FILE,
     UPLOADS_MAX,
+    Accept,
     FormFile,
     Id,
     ModelName,
@@ -21,6 +22,7 @@ from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Needs,
 from node.app.operations.row import Form, Method, Operation, Read, on_client
 
 _JOB = {"job": Id}
+_ACCEPT = {"accept": Annotated[Accept, Needs("jobs.approve")]}
 _OWN_ROWS = {
     "upload": InstanceOf[Path],
     "stored": Annotated[Text, Needs("models.score")],
@@ -33,6 +35,7 @@ _DRAFT = {
     **dict.fromkeys(("accept_header", "discard_edits"), bool),
     "epsilon": Annotated[float, Field(ge=0.01, le=1000)],
     "text": str,
+    **_ACCEPT,
 }
 """The optional fields of a new job's review, which each of its buttons submits."""
 
@@ -59,9 +62,9 @@ ROWS: Final = (
             "Propose a job, permanently and to all members. The server does not run its program.",
             "Outcome",
             {"job": Annotated[dict[str, Any], Field(description="The job file. A program has `source`, not `file`.")]},
-            {"start": Upload | None, "files": Annotated[list[Upload], Field(max_length=UPLOADS_MAX)]},
+            {"start": Upload | None, "files": Annotated[list[Upload], Field(max_length=UPLOADS_MAX)], **_ACCEPT},
         ),
-        form=Form({"file": FormFile}),
+        form=Form({"file": FormFile}, _ACCEPT),
         commands=("job propose",),
         needs_complete=True,
     ),
@@ -85,7 +88,12 @@ ROWS: Final = (
             "Propose a job that resumes from a finished job's model.",
             "Outcome",
             _JOB,
-            {"rounds": Number | None, "participants": Annotated[Texts, Needs("jobs.share_model")], "without": Texts},
+            {
+                "rounds": Number | None,
+                "participants": Annotated[Texts, Needs("jobs.share_model")],
+                "without": Texts,
+                **_ACCEPT,
+            },
         ),
         has_form=True,
         commands=("job continue",),
@@ -98,7 +106,7 @@ ROWS: Final = (
             "Propose a job that scores a finished model at these members, who receive it.",
             "Outcome",
             {"model": ModelName, "participants": Texts},
-            {"metrics": Texts, "purpose": Text},
+            {"metrics": Texts, "purpose": Text, **_ACCEPT},
         ),
         has_form=True,
         commands=("job evaluate",),

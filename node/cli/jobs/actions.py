@@ -75,6 +75,7 @@ def propose(
         ),
     ] = None,
     environment: EnvironmentOption = "",
+    accept: Accept = None,
     yes: Annotated[
         bool, typer.Option("--yes", help="Publish the file's [about] without asking for confirmation.")
     ] = False,
@@ -100,6 +101,7 @@ def propose(
             patience=patience,
             start_with=start_with,
             environment=environment,
+            accept=accept or (),
         ),
         yes=yes,
         json=json,
@@ -119,6 +121,7 @@ def continue_job(
         list[str] | None, typer.Option(help="A member to add, which receives the old job's model. May be repeated.")
     ] = None,
     without: Annotated[list[str] | None, typer.Option(help="A participant to leave out. May be repeated.")] = None,
+    accept: Accept = None,
     json: Json = False,
 ) -> None:
     """Propose a job that resumes training from a finished job.
@@ -132,7 +135,7 @@ def continue_job(
     publish(
         context.obj,
         lambda member: member.jobs.continue_from(
-            job, rounds=rounds, participants=participant or (), without=without or ()
+            job, rounds=rounds, participants=participant or (), without=without or (), accept=accept or ()
         ),
         json=json,
         done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),

@@ -19,7 +19,7 @@ from node.app.text.units import counted
 from node.base.limits import GROUP_IDS
 from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.base.ml.selection import resolution_notes
-from node.cli.basics import Json, console, print_json, print_table, print_text
+from node.cli.basics import Accept, Json, console, print_json, print_table, print_text
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
@@ -68,6 +68,7 @@ def check(
     read_as: ReadAs = None,
     environment: EnvironmentOption = "",
     site_arguments: SiteArguments = None,
+    accept: Accept = None,
     json: Json = False,
 ) -> None:
     """Test a job file by training on your data only.
@@ -94,6 +95,7 @@ def check(
                 read_as=read_as or (),
                 environment=environment,
                 site_arguments=site_arguments or (),
+                accept=accept or (),
                 progress=show,
             ),
         )

@@ -14,7 +14,8 @@ from node.app.authoring.drafts.program import require_replaceable
 from node.app.authoring.drafts.templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
 from node.app.text.member_lists import some_of
 from node.app.text.units import counted
-from node.cli.basics import CommandError, MemberFolder, console, print_table, print_text, write_out
+from node.base.findings.acceptance import accepting
+from node.cli.basics import Accept, CommandError, MemberFolder, console, print_table, print_text, write_out
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import (
@@ -51,6 +52,7 @@ class _Target:
     name: str
     purpose: str
     force: bool
+    accept: Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +135,7 @@ def new(
     ] = None,
     read_as: ReadAs = None,
     accept_header: AcceptHeader = False,
+    accept: Accept = None,
     missing: Missing = None,
     real: Real = None,
     script: Annotated[Path | None, typer.Option(help="Draft from this training script instead. Needs --data.")] = None,
@@ -170,7 +173,7 @@ def new(
 
     Example: lepton job new --flower ./my-app --out job.toml
     """
-    target = _Target(out, name or "", purpose or "", force)
+    target = _Target(out, name or "", purpose or "", force, accept or ())
     series = _Series(
         group=group, time=time, horizon=horizon, known=known or (), naive=naive, smallest_unit=smallest_unit
     )
@@ -182,7 +185,8 @@ def new(
         if flower is not None:
             raise CommandError("specify either --script or --flower")
         words = [] if table is None else [table, *(arguments or ())]
-        _from_script(context.obj, target, script, data, words, file or (), environment, epsilon)
+        with accepting(target.accept):
+            _from_script(context.obj, target, script, data, words, file or (), environment, epsilon)
         return
     reject_options("--script", environment=environment)
     reject_arguments(arguments)
@@ -195,7 +199,8 @@ def new(
         reject_options("a table", model=model)
         if label or event or schema or read_as:
             raise CommandError("a Flower app reads its own data; remove --label, --event, --schema and --read-as")
-        _from_flower(context.obj, target, flower, path, members, file or (), run_config or (), node_config or ())
+        with accepting(target.accept):
+            _from_flower(context.obj, target, flower, path, members, file or (), run_config or (), node_config or ())
         return
     reject_options("--script or --flower", file=file)
     reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
@@ -237,6 +242,7 @@ def _from_table(
                 missing=source.missing,
                 real=source.real,
                 accept_header=source.accept_header,
+                accept=target.accept,
                 progress=bar,
                 **series,
             ),

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from node.api import Outcome
-from node.cli.basics import Json, MemberFolder, suggest, suggest_data
+from node.cli.basics import Accept, Json, MemberFolder, suggest, suggest_data
 from node.cli.common import call_member, publish
 from node.cli.jobs.protections import print_protections, suggest_job_data
 from node.edge.rpc import OperatorError
@@ -26,6 +26,7 @@ def evaluate(
         ),
     ] = None,
     purpose: Annotated[str, typer.Option(help="What the evaluation is for. Default: that of the model's job.")] = "",
+    accept: Accept = None,
     json: Json = False,
 ) -> None:
     """Propose to validate a finished model on other members' data, without training.
@@ -40,7 +41,9 @@ def evaluate(
     """
     publish(
         context.obj,
-        lambda member: member.jobs.evaluate(model, participant, metrics=metric or (), purpose=purpose),
+        lambda member: member.jobs.evaluate(
+            model, participant, metrics=metric or (), purpose=purpose, accept=accept or ()
+        ),
         json=json,
         done=lambda outcome: "" if json else _summary(context.obj, outcome),
         gives_id=True,

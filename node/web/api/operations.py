@@ -125,9 +125,14 @@ async def _query(method: str, request: Request, member: Member, wait_s: float = 
 
 
 async def _propose_job(
-    request: Request, member: Member, job: Mapping[str, Any], start: Path | None = None, files: Sequence[Path] = ()
+    request: Request,
+    member: Member,
+    job: Mapping[str, Any],
+    start: Path | None = None,
+    files: Sequence[Path] = (),
+    accept: Sequence[str] = (),
 ) -> Outcome:
-    return await member.jobs.propose_prepared(job, start, files)
+    return await member.jobs.propose_prepared(job, start, files, accept=accept)
 
 
 async def _offer(request: Request, member: Member, text: str | None, bandwidth: str = "") -> Outcome:
