@@ -28,7 +28,7 @@ PRINT_SCHEMAS = """
 import json
 from pydantic import TypeAdapter
 from node.api.http.methods import http_method
-from node.operations.table import http_methods
+from node.app.operations.table import http_methods
 results = {name: http_method(name).result for name in http_methods()}
 print(json.dumps({name: TypeAdapter(result).json_schema() for name, result in results.items()}))
 """

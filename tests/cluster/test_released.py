@@ -2,6 +2,7 @@
 
 Each archive in `released/` is a stopped network of four hospitals, named after the commit that wrote it. CI opens and
 verifies every release, but starts daemons only for the oldest and the newest. The release tier starts them for all.
+The daemons of d1f2e36 were killed with SIGKILL in the middle of a round, so its ledgers still have write-ahead logs.
 """
 
 import asyncio
@@ -14,9 +15,11 @@ from contextlib import suppress
 from datetime import UTC, date, datetime
 from pathlib import Path
 
+import numpy as np
 import pyarrow.csv
 import pyarrow.parquet as pq
 import pytest
+from safetensors.numpy import load_file
 
 from node.api import Member
 from node.api.errors import NotAccepted
@@ -50,12 +53,28 @@ HEADS = {
     "8f57c5c": "7f5e97afa8380d503b6d209ae24121347c39f1771b4ac3826cae6b20d94bea98",
     "d776710": "21ff174ad6b2a6b15e591a47bd7b9be6e9845d9e7ef59cd80b8c468cda8f1fba",
     "f1231de": "c81b7fac573f7b56b85b40888af3916d6942ef6f8ced594ad92dc130463257b4",
+    "d1f2e36": "b6f6397b003e6b07ed2512b7971b71f8f50957f8c8989576cb1455e39e5a7e71",
 }
 """The last block of each release, from the oldest to the newest."""
 RELEASES = list(HEADS)
 OLDEST = RELEASES[0]
 NEWEST = RELEASES[-1]
-PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2, "05d26f6": 3, "8f57c5c": 4, "d776710": 5, "f1231de": 6}
+PROTOCOLS = {
+    "ca06ee8": 1,
+    "88e1904": 1,
+    "cf12a14": 2,
+    "05d26f6": 3,
+    "8f57c5c": 4,
+    "d776710": 5,
+    "f1231de": 6,
+    "d1f2e36": 7,
+}
+MEMBER_FOLDERS = [
+    (release, org) if org == "cleveland" or release == NEWEST else in_release(release, org)
+    for release in RELEASES
+    for org in MEMBERS
+]
+"""All members of a release have the same blocks, so CI replays only one member's copy of an older chain."""
 PROBABILITIES = {
     "ca06ee8": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
     "88e1904": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
@@ -64,6 +83,7 @@ PROBABILITIES = {
     "8f57c5c": [0.9614849337508728, 0.7943197432257617, 0.6153466806135178],
     "d776710": [0.9615785181487656, 0.7944049567823767, 0.614909969411505],
     "f1231de": [0.9615785445740742, 0.7944050346621385, 0.6149090308218634],
+    "d1f2e36": [0.9615786590835439, 0.7944050541320755, 0.6149094542458677],
 }
 """What each release predicted for the first rows."""
 PROGRAM_PROBABILITIES = {
@@ -73,7 +93,10 @@ PROGRAM_PROBABILITIES = {
     "8f57c5c": [0.9851824605413317, 0.8784557130139551, 0.24240781279462148],
     "d776710": [0.9869119930650333, 0.8839273430142379, 0.20267061990761137],
     "f1231de": [0.9852789682283949, 0.8768729769661763, 0.2425069331979296],
+    "d1f2e36": [0.9851079625640226, 0.8774525497154408, 0.23941474576092692],
 }
+EXPORTED_HEADS = {"d1f2e36": "27747c99dd3e486ee17d8c8f66910f0a6ae0f494302fe1d937527d4df3051c3b"}
+"""The last block in `cleveland.chain`, which was exported before the last jobs ran."""
 TREE_PROBABILITIES = [0.789459983302168, 0.7216751360040394, 0.5676125509946424]
 FLOAT32_TOLERANCE = 1e-6
 """Neural and linear models compute in float32 (ε = 1.2e-7), and the order of their sums depends on the CPU."""
@@ -116,9 +139,22 @@ def network(release: str, tmp_path: Path) -> Path:
     return tmp_path / "net"
 
 
-def test_every_member_still_proves_its_whole_chain(network: Path, release: str) -> None:
-    for member in MEMBERS:
-        assert HEADS[release] in lepton("--dir", network / member, "chain", "verify")
+@pytest.mark.parametrize(("release", "org"), MEMBER_FOLDERS)
+def test_every_member_still_proves_its_whole_chain(network: Path, release: str, org: str) -> None:
+    assert HEADS[release] in lepton("--dir", network / org, "chain", "verify")
+
+
+@pytest.mark.parametrize("release", since("d1f2e36"))
+def test_the_released_chain_export_verifies_and_imports(network: Path, release: str) -> None:
+    export, folder = network / "cleveland.chain", network / "cleveland"
+    for file in folder.glob("ledger.sqlite*"):
+        file.unlink()
+
+    verified = json.loads(lepton("chain", "verify-backup", export, "--genesis", network / "genesis.json", "--json"))
+    lepton("--dir", folder, "chain", "import", export)
+
+    assert verified["head_digest"] == EXPORTED_HEADS[release]
+    assert json.loads(lepton("--dir", folder, "chain", "verify", "--json")) == verified
 
 
 def test_the_self_check_finds_no_damage(network: Path) -> None:
@@ -136,6 +172,15 @@ def test_data_sets_come_out_as_they_went_in(network: Path, tmp_path: Path) -> No
 
     assert (tmp_path / "own" / "train.csv").read_bytes() == rows
     assert (tmp_path / "fetched" / "train.csv").read_bytes() == rows
+
+
+@pytest.mark.parametrize("release", since("d1f2e36"))
+def test_a_data_set_in_windows_1252_is_decoded(network: Path, tmp_path: Path) -> None:
+    lepton("--dir", network / "cleveland", "data", "extract", "towns", "--to", tmp_path / "stored")
+    lepton("--dir", network / "cleveland", "data", "convert", "towns", "--out", tmp_path / "towns.parquet")
+
+    assert "Zürich".encode("cp1252") in (tmp_path / "stored" / "towns.csv").read_bytes()
+    assert pq.read_table(tmp_path / "towns.parquet")["town"].to_pylist() == ["Zürich", "Genève", "Zürich"]
 
 
 def test_models_answer_as_they_did(network: Path, release: str, tmp_path: Path) -> None:
@@ -268,6 +313,38 @@ async def finish_released_work(network: Path, release: str, *, stops_early: bool
     assert json.loads(squares)["value"] == 2470
 
 
+def keep_all_models(network: Path) -> None:
+    """By default, a member deletes a job's early models as it goes on."""
+    for org in MEMBERS:
+        with (network / org / "node.toml").open("a") as settings:
+            settings.write("\n[models]\nkeep = 0\n")
+
+
+def interrupted_models(network: Path) -> dict[Path, bytes]:
+    """The model files that the members hold of the job that the release left running."""
+    job = (network / "running-job").read_text().strip()
+    return {path: path.read_bytes() for path in network.glob(f"*/models/{job}/round-*.safetensors")}
+
+
+async def assert_killed_job_continues(network: Path, site) -> None:
+    """A new job starts from the model that the job with 12-bit updates finished with."""
+    async with Member(network / "cleveland", say=print) as member:
+        killed = await member.jobs.get((network / "running-job").read_text().strip())
+        id_ = (await member.jobs.continue_from(killed["id"], rounds=1)).transaction.hex()
+    await site.same_head()
+    for org in MEMBERS:
+        async with Member(network / org, say=print) as member:
+            await member.jobs.approve(id_, network / org / "data" / "train.csv")
+    await asyncio.to_thread(lepton, "--dir", network / "cleveland", "job", "watch", id_)
+    async with Member(network / "cleveland") as member:
+        continued = await member.jobs.get(id_)
+        start = load_file(await member.models.file(f"{id_}/0"))
+
+    assert (continued["state"], continued["training_round"], continued["left_out"]) == ("done", 1, {})
+    assert [(job["aggregation"]["bits"], job["rotates"]) for job in (killed, continued)] == [(12, True)] * 2
+    np.testing.assert_equal(start, load_file(killed["model_path"]))
+
+
 async def assert_budget_is_kept(network: Path) -> None:
     async with Member(network / "budapest") as member:
         (budget,) = await member.privacy.show("budgeted")
@@ -377,7 +454,7 @@ async def test_the_released_permits_are_kept(network: Path) -> None:
     await assert_permits_are_kept(network, network / "cleveland")
 
 
-@pytest.mark.parametrize("release", since("d776710"))
+@pytest.mark.parametrize("release", sample(since("d776710"), "d776710", NEWEST))
 def test_the_released_backup_restores(network: Path, tmp_path: Path) -> None:
     folder, passphrase = tmp_path / "restored", network / "cleveland" / "passphrase"
     restore = ("restore", network / "cleveland.backup", "--passphrase-file", passphrase)
@@ -432,6 +509,10 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
     # For machines without bubblewrap.
     with (network / "cleveland" / "node.toml").open("a") as settings:
         settings.write("\n[learning]\nunconfined = true\n")
+    was_killed = release in since("d1f2e36")
+    if was_killed:
+        keep_all_models(network)
+        models = interrupted_models(network)
     try:
         await site.start()
         # The opt-out below also stops the copy of `clients` that this fetches.
@@ -449,6 +530,10 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
             await upgrade(network, site, PROTOCOLS[release])
             if PROTOCOLS[release] >= 3:
                 await assert_study_answers_as_it_did(network)
+        if was_killed:
+            assert models
+            assert models.items() <= interrupted_models(network).items()
+            await assert_killed_job_continues(network, site)
         if PROTOCOLS[release] >= 4:
             await assert_exact_study_keeps_its_omission_and_opt_out(network)
             await assert_private_study_keeps_its_spending(network)

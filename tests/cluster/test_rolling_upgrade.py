@@ -30,7 +30,7 @@ from node.ledger.contracts.training import JobState, LeafHash, Phase, job
 from node.ledger.protocol import LATEST
 from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import LAUNCHER
-from tests.tools.previous_release import PREVIOUS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, Release
+from tests.tools.previous_release import PREVIOUS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, Release
 from tests.tools.variants import in_release
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
@@ -52,9 +52,9 @@ from node.local.processes import ProcessCluster
 vars(keys).update({cheap_keys.CHEAP})
 ProcessCluster(pathlib.Path(sys.argv[1]), sys.argv[2:]).found("rolling")
 """
-"""Runs in the earlier release, so it uses that release's import paths."""
+"""Runs in an earlier release, so it uses the import paths that all of them have."""
 LARGE_VALUES = 5_000_000
-"""Enough for recycled pages, assembly on arrival and a draft with 16 bits."""
+"""Enough for recycled pages, assembly on arrival and narrow updates."""
 LARGE_SCRIPT = f"""
 import pathlib, torch, lepton
 
@@ -165,7 +165,8 @@ class MixedNetwork:
         return id_
 
     async def approve(self, id_: str, *orgs: str) -> None:
-        await asyncio.gather(*(self.lepton(org, "job", "approve", id_, "--data", self.rows(org)) for org in orgs))
+        approve = ("job", "approve", id_, "--yes")
+        await asyncio.gather(*(self.lepton(org, *approve, "--data", self.rows(org)) for org in orgs))
 
     async def halt_at(self, height: int | None) -> None:
         for org in ORGS:
@@ -418,7 +419,9 @@ async def share_data(network: MixedNetwork, owner: str, recipient: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "release", [PREVIOUS, in_release(RELEASE_0_6), in_release(RELEASE_0_5)], ids=lambda release: release.version
+    "release",
+    [PREVIOUS, in_release(RELEASE_0_7), in_release(RELEASE_0_6), in_release(RELEASE_0_5)],
+    ids=lambda release: release.version,
 )
 async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study(network):
     await network.start()
@@ -459,8 +462,8 @@ async def test_members_upgrade_from_protocol_3(network):
 
 @pytest.mark.tier("release")
 @pytest.mark.parametrize("release", [PREVIOUS], ids=[PREVIOUS.version])
-@pytest.mark.parametrize(("setting", "bits"), [("", 32), ("bits = 16", 16)])
-async def test_both_releases_compute_the_same_large_model(network, setting, bits):
+@pytest.mark.parametrize("bits", [32, 16])
+async def test_both_releases_compute_the_same_large_model(network, bits):
     shifts = dict(zip(ORGS, (0.01, 0.02, 0.03, 0.06), strict=True))
     script, draft = network.site.root / "script" / "train.py", network.site.root / "large.toml"
     script.parent.mkdir()
@@ -472,7 +475,7 @@ async def test_both_releases_compute_the_same_large_model(network, setting, bits
         network.rows(org).write_text(str(shift))
 
     await network.lepton(PROPOSER, "job", "new", "--script", script, "--data", network.rows(PROPOSER), "--out", draft)
-    draft.write_text(draft.read_text().replace('secure = "auto"', f'secure = "auto"\n{setting}'))
+    draft.write_text(draft.read_text().replace('secure = "auto"', f'secure = "auto"\nbits = {bits}'))
     id_ = await network.propose("propose", draft, "--rounds", 3, "--minimum", 4, "--deadline-ms", DEADLINE_MS)
     await asyncio.gather(*(network.lepton(org, "program", "allow", id_) for org in ORGS))
     await network.approve(id_, *ORGS)

@@ -14,9 +14,8 @@ import node.api
 from node.api.errors import EXCEPTION_MODULES
 from node.base.earlier_paths import MOVED_PACKAGES, current_name
 from tests.tools import ROOT
-from tests.tools.previous_release import Release
+from tests.tools.previous_release import RELEASE_0_7
 
-RELEASE_0_7 = Release("f1231de", "0.7.0", 6)
 FIRST_IMPORTS = """
 import sys
 

@@ -44,7 +44,9 @@ class Release:
         return folder
 
 
-PREVIOUS = Release("f1231de", "0.7.0", 6)
+PREVIOUS = Release("d1f2e36", "0.8.0", 7)
+RELEASE_0_7 = Release("f1231de", "0.7.0", 6)
+"""The last release with protocol version 6, and with the earlier import paths."""
 RELEASE_0_6 = Release("d776710", "0.6.0", 5)
 """The last release with protocol version 5."""
 RELEASE_0_5 = Release("8f57c5c", "0.5.0", 4)

@@ -12,7 +12,7 @@ from node.app.folder.users import Users
 from tests.members.test_exact_studies import start_exact
 from tests.members.test_web import dashboard
 from tests.tools import ROOT
-from tests.tools.previous_release import PREVIOUS
+from tests.tools.previous_release import RELEASE_0_7
 from tests.tools.remote_user import token_of
 from tests.tools.study_cluster import study_cluster
 
@@ -77,10 +77,10 @@ async def test_random_sequences_equal_r(rscript, tmp_path):
         await rscript(SCRIPT, "1", "30", COMMAND=command)
 
 
-async def test_the_previous_release_equals_r_or_refuses(rscript, tmp_path):
-    if reason := PREVIOUS.why_unavailable():
+async def test_a_release_without_among_equals_r_or_refuses(rscript, tmp_path):
+    if reason := RELEASE_0_7.why_unavailable():
         pytest.skip(reason)
-    source = PREVIOUS.extract(tmp_path / "previous", "node")
+    source = RELEASE_0_7.extract(tmp_path / "previous", "node")
 
     with lepton_command(tmp_path, source) as command:
         await rscript(SCRIPT, "1", "15", COMMAND=command, EARLIER="1")
