@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from node.api.accepting import takes_accept
 from node.api.datasets.local_data import find_data, find_model_input, is_data_set, record_nothing
 from node.api.datasets.memory_tables import table_in_memory
 from node.api.errors import InvalidArgument
@@ -30,9 +31,9 @@ from node.api.training.model_files import (
     reject_missing_model,
     require_training,
 )
+from node.api.training.model_notes import checked_notes
 from node.api.training.plots import check_plot, write_plot
 from node.api.training.predictions import Predictions as Predictions
-from node.app.authoring.files.job_forms import form_of
 from node.app.folder.settings import Folder
 from node.app.jobs.stored_model import require_intact, require_job_model
 from node.app.tasks.allowlist import local_learner
@@ -41,13 +42,11 @@ from node.base.buffers.views import Buffer
 from node.base.extras import optional_imports
 from node.base.read_hints import code_hints
 from node.base.types import Digest
-from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
+from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport
 from node.learning.spec.coefficients import Equation, equations_of
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import family_of_model, open_model
-from node.learning.spec.settings import LEARNING_RATE_MAX
-from node.ledger.contracts.training import ROUNDS_MAX
 
 with optional_imports("numpy"):
     from node.learning.spec.forest_codec import decode_forest
@@ -114,11 +113,13 @@ class Models:
         """Save a copy of a model's file, with its preprocessing, to a .safetensors file."""
         await run_in_thread(partial(copy_model, (await self._file_of(model))[0], Path(out)))
 
+    @takes_accept
     async def predict(
         self,
         model: Path | str,
         data: Path | str,
         *,
+        accept: Sequence[str] = (),
         accept_range: Sequence[str] = (),
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
@@ -133,7 +134,8 @@ class Models:
             model: The model's name or path.
             data: A file with the job's input columns, or a file or folder for a program's `load_data`. A relative path
                 that does not exist is looked up in the member's folder, and then as the name of an own data set.
-            accept_range: Names of columns to allow even though their values are far outside the expected range.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
+            accept_range: Columns whose `out-of-range` finding to accept.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
             real: Values that only look like missing codes, each as `COLUMN=VALUE`.
@@ -159,6 +161,7 @@ class Models:
         async with find_model_input(self._session, data, model, content) as (source, record_export):
             return await run_in_thread(lambda: run_prediction(source, record_export))
 
+    @takes_accept
     async def score(
         self,
         model: str,
@@ -167,6 +170,7 @@ class Models:
         *,
         keep: Sequence[str] = (),
         threshold: float | str | None = None,
+        accept: Sequence[str] = (),
     ) -> None:
         """Write the predictions for a data set in the vault to a file, after the columns in `keep`, or else all.
 
@@ -179,11 +183,13 @@ class Models:
         for note in await run_in_thread(lambda: predictions.write(data, out, keep=keep)):
             self._session.say(note)
 
+    @takes_accept
     async def evaluate(
         self,
         model: Path | str,
         data: Path | str | None = None,
         *,
+        accept: Sequence[str] = (),
         accept_range: Sequence[str] = (),
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
@@ -199,7 +205,8 @@ class Models:
             model: The model's name or path.
             data: A labelled file or folder, found as in `predict`. Defaults to this member's validation rows in the
                 model's job.
-            accept_range: Names of columns to allow even though their values are far outside the expected range.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
+            accept_range: Columns whose `out-of-range` finding to accept.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
             real: Values that only look like missing codes, each as `COLUMN=VALUE`.
@@ -238,9 +245,8 @@ class Models:
                     self._session.say("the script's excluded layers are untrained: this member has none for this model")
                 learner = local_learner(self._session.folder, environment=environment)
                 report = partial(one_shot.report_on, learner, local=local)
-            result = report(
-                content, source, split, accepted=accept_range, read_as=hints, since=start, with_traces=out is not None
-            )
+            result = report(content, source, split, read_as=hints, since=start, with_traces=out is not None)
+            result = replace(result, notes=checked_notes(result.notes, accept_range))
             if out is not None:
                 record_export(out)
                 write_plot(recipe, result, out)
@@ -258,6 +264,7 @@ class Models:
         async with approved_rows(self._session, await self._job_of(str(model)), version, out) as (source, split):
             return await run_in_thread(lambda: run_evaluation(source, split))
 
+    @takes_accept
     async def finetune(
         self,
         model: str,
@@ -268,6 +275,7 @@ class Models:
         progress: Callable[[str], None] = lambda _line: None,
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
+        accept: Sequence[str] = (),
     ) -> ModelComparison:
         """Fine-tune a job's model on this member's approved rows, and compare it with the shared and a local-only one.
 
@@ -279,37 +287,23 @@ class Models:
             rounds: The most rounds to train each model. Defaults to twice the job's, and at least 20.
             learning_rate: The learning rate for fine-tuning. By default, it is tuned as for the local-only model.
             progress: Called with a line of text after each round.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
             missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
             real: Values that only look like missing codes, each as `COLUMN=VALUE`.
         """
         # Imported lazily: the daemon and other calls must not load torch.
-        from node.learning.evaluation.finetuning import default_rounds, finetune
+        from node.api.training.tuning_search import check_search, search_for
+        from node.learning.evaluation.finetuning import finetune
         from node.learning.worker import one_shot
 
-        if rounds is not None and not 1 <= rounds <= ROUNDS_MAX:
-            raise InvalidArgument(f"--rounds must be from 1 to {ROUNDS_MAX}, got {rounds}")
-        if learning_rate is not None and not 0 < learning_rate <= LEARNING_RATE_MAX:
-            raise InvalidArgument(
-                f"--learning-rate must be above 0 and at most {LEARNING_RATE_MAX}, got {learning_rate}"
-            )
+        check_search(rounds, learning_rate)
         if out is not None:
             await run_in_thread(lambda: check_output(Folder(self._session.folder), Path(out)))
         path, version = await self._file_of(model)
         if version is None:
             raise InvalidArgument("fine-tuning needs a job, such as 3f9a, because a model file names no approved rows")
         job = await self._job_of(model)
-        spec = JobSpec.from_json(job["recipe"])
-        spec.family.require(Feature.FINETUNE, InvalidArgument, model=model)
-        earlier = spec.start.rounds if spec.start else 0
-        default = default_rounds(form_of(spec.family).file_rounds(spec.recipe, job["rounds"]) + earlier)
-        if spec.family.tuning_limits is not None:
-            rounds_max, rate_max = spec.family.tuning_limits
-            if (rounds or 0) > rounds_max or (learning_rate or 0) > rate_max:
-                raise InvalidArgument(
-                    f"for {spec.family.name}, --rounds must be at most {rounds_max}, and --learning-rate {rate_max}"
-                )
-            default = min(default, rounds_max)
-        search = Search(rounds or default, learning_rate)
+        search = search_for(job, model, rounds, learning_rate)
         content = await run_in_thread(lambda: read_model_file(path))
         hints = await reading_hints(self._session, path, content, code_hints(missing, real))
 
@@ -318,6 +312,7 @@ class Models:
             if family_of_model(content).runs_program:
                 train = partial(one_shot.finetune, local_learner(self._session.folder, show_output=True))
             comparison, fine_tuned = train(content, source, split, search, progress, hints)
+            comparison = replace(comparison, notes=checked_notes(comparison.notes))
             if out is not None:
                 with atomic_write(Path(out), mode=PRIVATE) as file:
                     file.write(fine_tuned)
@@ -326,6 +321,7 @@ class Models:
         async with approved_rows(self._session, job, version) as (source, split):
             return await run_in_thread(lambda: run_finetuning(source, split))
 
+    @takes_accept
     async def export(
         self,
         model: Path | str,
@@ -334,6 +330,7 @@ class Models:
         data: Path | str | None = None,
         trained_only: bool = False,
         peft: bool = False,
+        accept: Sequence[str] = (),
     ) -> None:
         """Export a model to ONNX with its preprocessing, as a PyTorch state dict or PEFT adapter, or for XGBoost.
 
@@ -345,6 +342,7 @@ class Models:
                 For a training script with frozen layers, data that it can load. The default is the approved data.
             trained_only: Leave the frozen tensors out of the state dict. Load it with `strict=False`.
             peft: Write a training script's adapter to the folder `out`, for `PeftModel.from_pretrained`.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Raises:
             InvalidArgument: `out` is the model file itself, the model has no such format, or the `onnx` extra is not
@@ -370,12 +368,14 @@ class Models:
         async with nullcontext() if data is None else find_data(self._session, data, shows_rows=False) as sample:
             await run_in_thread(lambda: export_file(self._session, path, Path(out), sample))
 
+    @takes_accept
     async def features(
         self,
         model: Path | str,
         data: Path | str,
         out: Path | str | None = None,
         *,
+        accept: Sequence[str] = (),
         accept_range: Sequence[str] = (),
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
@@ -388,7 +388,8 @@ class Models:
             model: The model's name or path.
             data: A file with the job's input columns, found and checked as in `predict`.
             out: A .parquet file to which the table is also written.
-            accept_range: Names of columns to allow even though their values are far outside the expected range.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
+            accept_range: Columns whose `out-of-range` finding to accept.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
             real: Values that only look like missing codes, each as `COLUMN=VALUE`.
@@ -404,9 +405,10 @@ class Models:
         hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
 
         def convert(source: Path, record_export: Callable[[Path], None]) -> "pyarrow.Table":
-            table = feature_table(
-                content, source, self._session.say, accepted=accept_range, read_as=hints, for_onnx=onnx
-            )
+            notes: list[str] = []
+            table = feature_table(content, source, notes.append, read_as=hints, for_onnx=onnx)
+            for note in checked_notes(notes, accept_range):
+                self._session.say(note)
             if out is not None:
                 if Path(out).exists() and Path(out).samefile(source):
                     raise InvalidArgument(f"{out} is the data file itself; write the features to another file")

@@ -15,15 +15,14 @@ LABELS: Final = {
     "include": "Use column {column}, which is not one that I left out before.",
     "drop_incomplete": "Leave out the rows that have no value in column {column}.",
     "drop_undeclared": "Leave out the rows with an unexpected value in column {column}.",
-    "accept_range": "The values in column {column} are correct, although the job expects others.",
     "accept": "I have read the finding {column}, and accept it.",
     "read_as": "Read the file as: {column}",
 }
 CHOICES: Final[dict[str, tuple[str, ...]]] = {
-    "jobs.approve": ("missing", "real", "accept_range", "read_as"),
+    "jobs.approve": ("missing", "real", "read_as"),
     "jobs.new": ("missing", "real", "read_as"),
-    "models.predict_here": ("missing", "real", "accept_range", "read_as"),
-    "studies.approve": tuple(name for name in LABELS if name not in ("accept", "accept_range")),
+    "models.predict_here": ("missing", "real", "read_as"),
+    "studies.approve": tuple(name for name in LABELS if name != "accept"),
 }
 """The arguments of each action that a user can be offered, besides `accept`."""
 

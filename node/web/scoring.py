@@ -43,7 +43,13 @@ class NotPredicted(ExplainedError):
 
 
 async def score(
-    request: Request, member: Member, model: str, data_set: str, keep: Sequence[str] = (), threshold: str | None = None
+    request: Request,
+    member: Member,
+    model: str,
+    data_set: str,
+    keep: Sequence[str] = (),
+    threshold: str | None = None,
+    accept: Sequence[str] = (),
 ) -> dict[str, Any]:
     """Score a data set in the vault, for the HTTP API."""
     folder = Folder(request.app.state.folder)
@@ -56,7 +62,8 @@ async def score(
     await run_in_thread(lambda: AuditTrail(folder).require("data-exported", data=data, model=model, to="HTTP API"))
     with closing(StagingDirectory()) as directory:
         out = directory.path / "scores.csv"
-        reply = await run_worker(request, "score", model=model, data_set=data, out=out, keep=keep, threshold=threshold)
+        options = {"keep": keep, "threshold": threshold, "accept": accept}
+        reply = await run_worker(request, "score", model=model, data_set=data, out=out, **options)
         if out.stat().st_size > CSV_BYTES_MAX:
             raise InvalidArgument(
                 f"the scores have more than {CSV_BYTES_MAX:,} bytes. Keep fewer columns, or predict on the server"

@@ -313,12 +313,12 @@ def test_a_job_from_proposal_to_predictions(pair):
     file.write_text(json.dumps({"name": "illness", "purpose": "tests", "rounds": 1, "recipe": RECIPE}))
     unwanted = pair.json("west", "job", "propose", file, "--rounds", "3")["transaction"]
     pair.lepton("east", "job", "refuse", unwanted[:20], "--why", "three are too many")
-    assert "refused" in pair.raised("west", "job", "approve", unwanted, "--data", "data/rows.csv")
+    assert "refused" in pair.raised("west", "job", "approve", unwanted, "--yes", "--data", "data/rows.csv")
     job = pair.json("east", "job", "propose", file)["transaction"]
-    assert "outside" in pair.raised("east", "job", "approve", job, "--data", "../duo.json")
+    assert "outside" in pair.raised("east", "job", "approve", job, "--yes", "--data", "../duo.json")
     assert pair.raised("west", "job", "show", "0" * 64).startswith("there is no job 0000")
     for org in ("east", "west"):
-        pair.lepton(org, "job", "approve", job[:20], "--data", "data/rows.csv")
+        pair.lepton(org, "job", "approve", job[:20], "--yes", "--data", "data/rows.csv")
     watched = pair.lepton("west", "job", "watch", job).stdout
 
     assert any(line.startswith("Training finished. Model SHA-256: ") for line in watched.splitlines())
@@ -354,14 +354,14 @@ def test_ages_in_months_are_refused_before_anything_is_published_unless_the_colu
     file.write_text(json.dumps({"name": "adults", "purpose": "tests", "rounds": 1, "recipe": recipe}))
     months.write_text("age,sex,ill\n" + "".join(f"{12 * (20 + row)},m,{row % 2}\n" for row in range(60)))
     job = pair.json("east", "job", "propose", file)["transaction"]
-    approve = ("job", "approve", job, "--data", "data/months.csv")
+    approve = ("job", "approve", job, "--yes", "--data", "data/months.csv")
 
     refused = pair.raised("east", *approve)
     before = pair.json("east", "job", "show", job)["approved"]
     pair.lepton("east", *approve, "--accept-range", "age")
 
     assert "most values are 310 to 880, but the job expects 18 to 110" in refused
-    assert "add --accept-range age" in refused
+    assert "add --accept out-of-range:age" in refused
     assert before == []
     assert pair.json("east", "job", "show", job)["approved"] == ["east"]
     pair.lepton("east", "job", "withdraw", job)
@@ -375,8 +375,8 @@ def test_from_rows_to_a_model_without_writing_a_column(pair):
     pair.lepton("east", "job", "new", table, "--label", "ill", "--out", draft)
     tried = pair.json("east", "job", "check", draft, "--data", table, "--rounds", "3")
     job = pair.json("east", "job", "propose", draft, "--rounds", "1")["transaction"]
-    approved = pair.lepton("east", "job", "approve", job, "--data", table)
-    pair.lepton("west", "job", "approve", job, "--data", "data/rows.csv")
+    approved = pair.lepton("east", "job", "approve", job, "--yes", "--data", table)
+    pair.lepton("west", "job", "approve", job, "--yes", "--data", "data/rows.csv")
     watched = pair.lepton("west", "job", "watch", job).stdout
     again = pair.json("west", "job", "continue", job, "--rounds", "3")["transaction"]
     before, after = (pair.json("west", "job", "show", one) for one in (job, again))
@@ -437,7 +437,7 @@ def test_a_program_of_another_member_is_read_and_allowed_before_it_runs(pair):
 
     tried = pair.json("west", "program", "check", program, "--data", table, "--label", "ill", "--rounds", "1")
     job = pair.json("west", "job", "propose", job_file)["transaction"]
-    refused = pair.raised("east", "job", "approve", job, "--data", "data/rows.csv")
+    refused = pair.raised("east", "job", "approve", job, "--yes", "--data", "data/rows.csv")
     shown = pair.lepton("east", "program", "show", job[:12]).stdout
     pair.lepton("east", "program", "allow", job[:12])
 

@@ -23,7 +23,7 @@ async def compare_at_sites(
     for site in sites:
         data = site.data
         split = JobSplit(data.split_key.hex(), shares[data.name].rows, None, read_as=data.read_as)
-        request = ReportRequest(split=split, accepted=())
+        request = ReportRequest(split=split)
         with blaming(site, "to score the naive baselines"):
             _, (body,) = await site.worker.call(request, [preprocessing, model], JsonReply, print, data.path)
         if (naive := MODEL_REPORT.validate_json(body).naive) is not None:

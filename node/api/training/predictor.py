@@ -5,6 +5,7 @@ from functools import partial
 from pathlib import Path
 
 from node.api.session import Session
+from node.api.training.model_notes import checked_notes
 from node.api.training.predictions import Predictions
 from node.app.tasks.allowlist import local_learner
 from node.base.buffers.views import Buffer
@@ -33,14 +34,17 @@ class Predictor:
         if interval is not None:
             require_intervals(self._spec.recipe, interval)
 
-    def predict(self, source: Path, accepted: Sequence[str], hints: Sequence[str]) -> Predictions:
-        """Predict the rows of a file. Raises `LearnerError`."""
+    def predict(self, source: Path, accept_range: Sequence[str], hints: Sequence[str]) -> Predictions:
+        """Predict the rows of a file. Raises `LearnerError` or `FindingError`."""
         model, say, future = self._model, self._session.say, self._future
+        notes: list[str] = []
         predict = predict_in_process
         if self._spec.family.runs_program:
             # A custom program runs in a sandboxed subprocess.
             predict = partial(one_shot.predict, local_learner(self._session.folder))
-        answers = predict(model, source, say, accepted=accepted, read_as=hints, future=future)
+        answers = predict(model, source, notes.append, read_as=hints, future=future)
+        for note in checked_notes(notes, accept_range):
+            say(note)
         columns = columns_of(answers, model, self._threshold)
         meanings = {name: text for name, text in column_descriptions(model, self._threshold).items() if name in columns}
         if self._interval is not None:

@@ -11,6 +11,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.validation import Validate
 from node.analytics.sums.procedure import Result
 from node.api.shapes import Job
+from node.api.training.model_notes import checked_notes
 from node.app.tasks.allowlist import local_learner
 from node.base.buffers.views import Buffer
 from node.learning.spec.job import JobSpec
@@ -45,7 +46,7 @@ def validate_file(
         scores = row_scores(model, data, read_as=read_as)
     else:
         scores = one_shot.row_scores(local_learner(folder), model, data, read_as)
-    for line in scores.notes:
+    for line in checked_notes(scores.notes):
         note(line)
     query = Validate(cohort="all rows", job=hashlib.sha256(model).hexdigest(), task=target.task, outcome=target.outcome)
     analysis = Analysis(Plan.model_construct(columns={}, cohorts={}), query, (data.name,), is_protected=False)

@@ -39,6 +39,7 @@ from node.app.tasks.file_keys import read_task_keys
 from node.app.text.keep_until import keep_until_notes
 from node.base.clusters import queue_note
 from node.base.codec import DecodeError, decode, encode
+from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader, Store
@@ -57,6 +58,7 @@ from node.engine.training.discards import discard_warnings
 from node.engine.training.engine import TrainingEngine
 from node.engine.training.missed_rounds import missed_round_notes
 from node.engine.transfer import TransferEngine
+from node.learning.data.range_errors import range_acceptances
 from node.learning.spec.job import JobSpec
 from node.learning.worker.device_check import DeviceCheck
 from node.ledger.contracts.contract import View, view
@@ -300,9 +302,9 @@ class Backend:
         """
         job = self._require_job(view(self._store.state, "training"), job_id)
         self._approvals.require_proposed(job)
-        options = (accept_range, read_as, unit, environment, site_arguments)
+        options = (read_as, unit, environment, site_arguments)
         try:
-            with self._gate.approving(job):
+            with accepting(range_acceptances(accept_range)), self._gate.approving(job):
                 if data_set:
                     prepared = await self._approvals.with_data_set(job, data_set, basis, *options)
                 else:

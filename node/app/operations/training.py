@@ -220,7 +220,7 @@ ROWS: Final = (
         "models.predict_here",
         Rule(assigned="model"),
         "results",
-        form=Form({"model": ModelName}, {**_OWN_ROWS, "accept_range": Texts, "keep": Texts, "threshold": Text}),
+        form=Form({"model": ModelName}, {**_OWN_ROWS, "accept": Accept, "keep": Texts, "threshold": Text}),
     ),
     Operation(
         "models.score",
@@ -230,7 +230,7 @@ ROWS: Final = (
             "A model's predictions for a data set in the vault, as the text `csv`, with the `notes` about them.",
             dict[str, Any],
             {"model": ModelName, "data_set": Text},
-            {"keep": Texts, "threshold": Text},
+            {"keep": Texts, "threshold": Text, "accept": Accept},
         ),
         commands=("model predict",),
     ),

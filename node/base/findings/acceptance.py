@@ -6,7 +6,7 @@ A detector only reports: it returns a `Message.finding` among its notes. Whateve
 The acceptances belong to one call. Like the caller's name, they follow it into threads and to the daemon.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from difflib import get_close_matches
@@ -59,6 +59,12 @@ def unaccepted(notes: Iterable[str], accepted: Iterable[str]) -> list[Message]:
         if any(_stops(finding, allowed) for finding in note.findings):
             stopping.append(note)
     return stopping
+
+
+def without_stops(notes: Sequence[str]) -> list[str]:
+    """The notes that need no decision."""
+    stopping = set(unaccepted(notes, ()))
+    return [note for note in notes if note not in stopping]
 
 
 def stop_message(notes: Iterable[Message]) -> str:

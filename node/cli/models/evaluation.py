@@ -10,7 +10,7 @@ from rich.text import Text
 from node.app.text.terminal import plain_console
 from node.app.text.units import counted
 from node.base.ml.metrics import C_INDEX, REPORTED_ROWS_MIN, format_metric
-from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
+from node.cli.basics import Accept, Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.naive import print_naive
@@ -63,6 +63,7 @@ def evaluate(
     ] = None,
     model: ModelFile = None,
     json: Json = False,
+    accept: Accept = None,
     accept_range: AcceptedRanges = None,
     read_as: ReadAs = None,
     missing: Missing = None,
@@ -90,6 +91,7 @@ def evaluate(
         lambda member: member.models.evaluate(
             source,
             data,
+            accept=accept or (),
             accept_range=accept_range or (),
             read_as=read_as or (),
             missing=missing or (),
@@ -140,6 +142,7 @@ def finetune(
     ] = None,
     missing: Missing = None,
     real: Real = None,
+    accept: Accept = None,
     json: Json = False,
 ) -> None:
     """Adapt a job's model to your own rows, and compare local-only, federated and fine-tuned models.
@@ -168,6 +171,7 @@ def finetune(
                 progress=show,
                 missing=missing or (),
                 real=real or (),
+                accept=accept or (),
             ),
         )
     finally:

@@ -18,6 +18,7 @@ from node.app.text.units import counted
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.cli.basics import (
+    Accept,
     Json,
     console,
     print_json,
@@ -245,6 +246,7 @@ def export(
         bool,
         typer.Option("--peft", help="Write a script's adapter to the folder --out, for PeftModel.from_pretrained."),
     ] = False,
+    accept: Accept = None,
 ) -> None:
     """Export a model to ONNX with its preprocessing, as a PyTorch state dict or PEFT adapter, or for XGBoost.
 
@@ -271,7 +273,7 @@ def export(
     call_member(
         context.obj,
         lambda member: member.models.export(
-            model_source(model, version), out, data=data, trained_only=trained_only, peft=peft
+            model_source(model, version), out, data=data, trained_only=trained_only, peft=peft, accept=accept or ()
         ),
     )
     console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)
@@ -290,6 +292,7 @@ def features(
     out: Annotated[Path, typer.Option("--out", "-o", help="The .parquet file to write.")],
     version: VersionArgument = "",
     model: ModelFile = None,
+    accept: Accept = None,
     accept_range: AcceptedRanges = None,
     read_as: ReadAs = None,
     missing: Missing = None,
@@ -314,6 +317,7 @@ def features(
             source,
             data,
             out,
+            accept=accept or (),
             accept_range=accept_range or (),
             read_as=read_as or (),
             missing=missing or (),

@@ -21,7 +21,7 @@ VersionArgument = Annotated[
 
 AcceptedRanges = Annotated[
     list[str] | None,
-    typer.Option(help="Accept this column even though its values are far outside the expected range. May be repeated."),
+    typer.Option(metavar="COLUMN", help="Short for --accept out-of-range:COLUMN. May be repeated."),
 ]
 
 

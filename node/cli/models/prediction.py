@@ -11,6 +11,7 @@ import typer
 from node.api.models import Predictions
 from node.app.text.units import counted
 from node.cli.basics import (
+    Accept,
     CommandError,
     console,
     print_note,
@@ -98,6 +99,7 @@ def predict(
     json: JsonFile = None,
     out: OutputFile = None,
     keep: KeptColumns = None,
+    accept: Accept = None,
     accept_range: AcceptedRanges = None,
     read_as: ReadAs = None,
     missing: Missing = None,
@@ -121,10 +123,14 @@ def predict(
         raise typer.BadParameter("give either --data or --dataset")
     if data is None:
         if out is None or any((model, json, accept_range, read_as, missing, real, future, interval is not None)):
-            raise CommandError("--dataset needs a job's model and --out, and takes only --keep and --threshold")
+            raise CommandError(
+                "--dataset needs a job's model and --out, and takes only --keep, --threshold and --accept"
+            )
         call_member(
             context.obj,
-            lambda member: member.models.score(version, data_set, out, keep=keep or (), threshold=threshold),
+            lambda member: member.models.score(
+                version, data_set, out, keep=keep or (), threshold=threshold, accept=accept or ()
+            ),
         )
         console.print(f"Wrote the predictions for {sanitize(data_set)} to {out}", soft_wrap=True)
         return
@@ -145,6 +151,7 @@ def predict(
         lambda member: member.models.predict(
             source,
             data,
+            accept=accept or (),
             accept_range=accept_range or (),
             read_as=read_as or (),
             missing=missing or (),

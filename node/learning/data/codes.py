@@ -1,6 +1,6 @@
 """Runs the detector of missing-value codes on a job's rows."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from statistics import NormalDist
 from typing import Final
@@ -8,9 +8,8 @@ from typing import Final
 import numpy as np
 
 from node.base.messages import Message
-from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Floats
-from node.learning.data.range_errors import require_ranges
+from node.learning.data.range_errors import range_findings
 from node.learning.data.ranges import outside_model, why_label_is_far
 from node.learning.data.rows import Rows, untransformed
 from node.learning.data.survival import times_and_events
@@ -40,43 +39,25 @@ def suspected_codes(recipe: Recipe, rows: Rows) -> list[SuspectedCode]:
 
 
 def code_warnings(recipe: Recipe, rows: Rows) -> list[str]:
-    """Return a warning if there are `suspected_codes`."""
-    return [describe_codes(codes)] if (codes := suspected_codes(recipe, rows)) else []
+    """Return a finding if there are `suspected_codes`."""
+    return _code_findings(suspected_codes(recipe, rows))
 
 
-def check_inputs(preprocessing: Preprocessing, rows: Rows, accepted: Collection[str]) -> list[str]:
-    """Return warnings if a model's inputs have suspected codes, or if the label's history may be in another unit.
-
-    Raises `LearnerError` if a column that is not in `accepted` is out of range, of which a code may be the cause.
-    """
+def check_inputs(preprocessing: Preprocessing, rows: Rows) -> list[str]:
+    """Return the findings about a model's inputs, and about the labels that it uses as history."""
+    recipe = preprocessing.recipe
     outside = outside_model(preprocessing, rows)
-    if rows.labels is None and preprocessing.recipe.lags_label:
+    if rows.labels is None and recipe.lags_label:
         rows = replace(rows, labels=rows.label_history)
-    codes = codes_for_model(preprocessing, rows)
-    try:
-        require_ranges(outside, accepted)
-    except LearnerError as error:
-        if causes := [code for code in codes if code.column in outside]:
-            raise LearnerError(Message(str(error), ". Also, ", describe_codes(causes))) from error
-        raise
-    warnings = [describe_codes(codes)] if codes else []
-    return [*warnings, *_label_warnings(preprocessing, rows, accepted)]
+    if recipe.lags_label and rows.labels is not None and (reason := why_label_is_far(preprocessing, rows.labels)):
+        outside.setdefault(recipe.label_name, reason)
+    return [*range_findings(outside), *_code_findings(codes_for_model(preprocessing, rows))]
 
 
-def _label_warnings(preprocessing: Preprocessing, rows: Rows, accepted: Collection[str]) -> Iterator[str]:
-    """This is no error, because a series may grow, and one group may be much smaller than the average."""
-    name = preprocessing.recipe.label_name
-    if not preprocessing.recipe.lags_label or rows.labels is None or name in accepted:
-        return
-    if reason := why_label_is_far(preprocessing, rows.labels):
-        yield Message.finding(
-            "label-out-of-range",
-            "column {name}: {reason}. The forecast uses these values, so check their unit. If they are correct, add "
-            "{accept_range}",
-            name=name,
-            reason=reason,
-            accept_range=Message.remedy("accept_range", name),
-        )
+def _code_findings(codes: Sequence[SuspectedCode]) -> list[str]:
+    if not codes:
+        return []
+    return [Message.finding("missing-codes-suspected", "{codes}", codes=describe_codes(codes))]
 
 
 def codes_for_model(preprocessing: Preprocessing, rows: Rows) -> list[SuspectedCode]:

@@ -1,32 +1,32 @@
 """Reports out-of-range columns. Separate from `ranges` so that it can be imported without pyarrow."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Iterable, Mapping
+from typing import Final
 
 from node.base.messages import Message, has_code
-from node.base.ml.ports import LearnerError
 
-NO_SHARED_CATEGORY = "no-shared-category"
+NO_SHARED_CATEGORY: Final = "no-shared-category"
 """The code of the reason for a categorical column."""
+_CHECK_UNIT: Final = "Check the unit and the thousands separator, and fix the file with lepton data convert"
+_MAP_VALUES: Final = (
+    "Map your values to the job's categories with lepton data convert, or the model treats them as unrelated"
+)
 
 
-def require_ranges(outside: Mapping[str, str], accepted: Collection[str]) -> None:
-    """Raise `LearnerError` if a column in `outside`, which maps names to reasons, is not in `accepted`."""
-    rejected = {name: reason for name, reason in outside.items() if name not in accepted}
-    if rejected:
-        columns = "; ".join(f"column {name}: {reason}" for name, reason in rejected.items())
-        options = Message(" ").join(Message.remedy("accept_range", name) for name in rejected)
-        raise LearnerError(
-            Message.error(
-                "out-of-range",
-                "{findings}. {advice}. If the values are correct, add {accept_range}",
-                findings=columns[0].upper() + columns[1:],
-                advice=_advice(rejected.values()),
-                accept_range=options,
-            )
+def range_findings(outside: Mapping[str, str]) -> list[str]:
+    """A finding for each column in `outside`, which maps names to reasons."""
+    return [
+        Message.finding(
+            "out-of-range",
+            "column {column}: {reason}. {advice}",
+            column=column,
+            reason=reason,
+            advice=_MAP_VALUES if has_code(reason, NO_SHARED_CATEGORY) else _CHECK_UNIT,
         )
+        for column, reason in outside.items()
+    ]
 
 
-def _advice(reasons: Collection[str]) -> str:
-    units = "Check the unit and the thousands separator, and fix the file with lepton data convert"
-    names = "Map your values to the job's categories with lepton data convert, or the model treats them as unrelated"
-    return ". ".join(dict.fromkeys(names if has_code(reason, NO_SHARED_CATEGORY) else units for reason in reasons))
+def range_acceptances(columns: Iterable[str]) -> list[str]:
+    """The acceptances for which `--accept-range` is a shorthand."""
+    return [f"out-of-range:{column}" for column in columns]

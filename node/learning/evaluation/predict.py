@@ -1,6 +1,6 @@
 """Applies a model file to raw rows, for prediction and evaluation."""
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from operator import itemgetter
 from pathlib import Path
@@ -49,7 +49,6 @@ def predict(
     data: Path,
     note: Callable[[str], None] = _ignore,
     *,
-    accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
     future: bool = False,
 ) -> list[Any]:
@@ -58,8 +57,7 @@ def predict(
     Args:
         file: The contents of a model file.
         data: The data file. It needs no label column, unless the model forecasts from the label's history.
-        note: Called with each note about parsing, suspected missing codes, unknown categories or empty columns.
-        accepted: Columns to use even if they are far from the training distribution.
+        note: Called with each note about the data. The caller must apply the outcomes of the findings among them.
         read_as: Parsing options, as given to `--read-as`.
         future: Whether to predict the rows of `read_future` instead.
 
@@ -69,19 +67,19 @@ def predict(
         An example that the program's `collate` drops gets None.
 
     Raises:
-        LearnerError: The model or the data is invalid, or a column that is not in `accepted` is out of range.
+        LearnerError: The model or the data is invalid.
     """
     preprocessing, _ = model = _open(file)
     recipe, backend = preprocessing.recipe, backend_for(preprocessing.recipe)
     rows, selected = _read(preprocessing, data, read_as, future=future)
     for line in (*rows.reading, *rows.notes, *backend.notes_on_categories(model, rows)):
         note(line)
-    for line in check_inputs(preprocessing, rows, accepted):
+    for line in check_inputs(preprocessing, rows):
         note(line)
     for line in history_notes(recipe, rows, selected, "their predictions may be poor", shows_ids=True):
         note(line)
     if future:
-        for line in (*future_notes(recipe, rows, selected), *unit_warnings(preprocessing, rows, selected, accepted)):
+        for line in (*future_notes(recipe, rows, selected), *unit_warnings(preprocessing, rows, selected)):
             note(line)
     if setting := _class_weighting(recipe):
         note(

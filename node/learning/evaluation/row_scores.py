@@ -29,7 +29,7 @@ def row_scores(file: Buffer, data: Path, split: JobSplit | None = None, *, read_
     if split is None:
         unweighted = recipe.model_copy(update={"weight": None})
         rows = read_rows(unweighted, data, labelled=True, read_as=read_as, categories=preprocessing.categories)
-        notes = (*check_inputs(preprocessing, rows, ()), *rows.reading, *rows.notes)
+        notes = (*check_inputs(preprocessing, rows), *rows.reading, *rows.notes)
     else:
         rows, notes = read_rows(recipe, data, labelled=True, read_as=split.read_as), ()
         # The analyst would never see a warning. Approvals by older releases did not look for codes.

@@ -15,6 +15,7 @@ from typing import Final
 import numpy as np
 
 from node.base.buffers.views import Buffer
+from node.base.findings.acceptance import without_stops
 from node.base.ml.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
 from node.base.ml.ports import LearnerError
 from node.learning.backends import backend_for
@@ -58,7 +59,6 @@ def report_on(
     data: Path,
     split: JobSplit | None = None,
     *,
-    accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
     since: str | None = None,
     with_traces: bool = False,
@@ -66,7 +66,7 @@ def report_on(
 ) -> ModelReport:
     """Score a model file on all labelled rows of `data`, or on the validation rows of `split`. Raises `LearnerError`.
 
-    `accepted` and `read_as` are as in `predict`. Without a split, the rows before `since` serve only as history.
+    `read_as` is as in `predict`. Without a split, the rows before `since` serve only as history.
     `interval` is the level of the prediction intervals to test, for a forecast that corrects a naive rule.
     """
     preprocessing_json, parameters = open_model(file)
@@ -82,10 +82,13 @@ def report_on(
     # An older model's program was never checked, and cannot be changed.
     notes = check_classes(rows, is_strict=recipe.follows_pytorch)
     backend = backend_for(recipe)
-    notes += [*rows.reading, *rows.notes, *backend.notes_on_categories(model, rows)]
+    reading = [*rows.reading, *rows.notes]
+    if split is not None:
+        reading = without_stops(reading)  # The job's approval has decided these.
+    notes += [*reading, *backend.notes_on_categories(model, rows)]
     if split is None:
         rows = backend.rows_to_score(recipe, rows, notes.append)
-        notes[:0] = check_inputs(preprocessing, rows, accepted)
+        notes[:0] = check_inputs(preprocessing, rows)
         groups = _groups_in_file(recipe, rows, data, notes.append)
         scored = np.arange(rows.count) if since is None else rows_since(recipe, rows, since)
         training = None

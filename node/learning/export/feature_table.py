@@ -6,7 +6,7 @@ take the marker -999 for a number, and version 3.2 takes an unknown category for
 """
 
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -74,7 +74,6 @@ def feature_table(
     data: Path,
     note: Callable[[str], None],
     *,
-    accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
     for_onnx: bool = False,
 ) -> pa.Table:
@@ -90,7 +89,7 @@ def feature_table(
     rare = () if forest is None else notes_on_rare(preprocessing.recipe, forest.features, rows)
     for line in (*rows.reading, *rows.notes, *rare):
         note(line)
-    for line in check_inputs(preprocessing, rows, accepted):
+    for line in check_inputs(preprocessing, rows):
         note(line)
     if forest is None or for_onnx:
         return pa.table(

@@ -12,7 +12,8 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter, ValidationError
 
 from node.base.errors import describe_errors
-from node.base.messages import fitted
+from node.base.findings.declaration import Outcome
+from node.base.messages import Message, fitted
 from node.base.ml.metrics import METRICS_MAX, Evaluation
 from node.base.ml.ports import KEPT_BYTES_MAX, LOCAL_BYTES_MAX, Crash
 from node.base.ml.selection import METRIC_NAME
@@ -167,7 +168,6 @@ class PredictRequest(Request):
     """Run `predict.predict`. Parts: the preprocessing and the model file. Reply: `JsonReply`."""
 
     do: Literal["predict"] = "predict"
-    accepted: tuple[str, ...]
     future: bool = False
 
 
@@ -176,7 +176,6 @@ class ReportRequest(Request):
 
     do: Literal["report"] = "report"
     split: JobSplit | None
-    accepted: tuple[str, ...]
     since: str | None = None
     with_traces: bool = False
 
@@ -388,6 +387,7 @@ class FinetuneReply(StrictModel):
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=JSON_BYTES_MAX)], Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX)]]
+    notes: Notes = ()
 
 
 class ExportReply(StrictModel):
@@ -448,12 +448,25 @@ def _with_structure(sent: Any, safe: Any) -> Any:
     """The escaped and shortened texts, with the structure of those that were sent."""
     match sent, safe:
         case str(), str():
-            return fitted(sent, safe)
+            return fitted(_declared(sent, {finding.name for finding in Message(sent).findings}), safe)
         case list(), tuple():
             return tuple(map(_with_structure, sent, safe))
         case dict(), dict():
             return {key: _with_structure(sent.get(key), text) for key, text in safe.items()}
     return safe
+
+
+def _declared(text: str, codes: set[str]) -> str:
+    """Make plain text of a warning that is not declared as one, and of advice to accept anything but `codes`."""
+    if not isinstance(text, Message):
+        return text
+    parts = [_declared(part, codes) for part in text.parts]
+    is_undeclared = text.kind == "warning" and text.outcome in (None, Outcome.REPAIRS, Outcome.DETAIL)
+    remedy = text.as_remedy()
+    is_foreign = remedy is not None and remedy.argument == "accept" and str(remedy.value).partition(":")[0] not in codes
+    if is_undeclared or is_foreign:
+        return Message(*parts)
+    return Message(*parts, kind=text.kind, name=text.name)
 
 
 def _validated(

@@ -2,7 +2,8 @@
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -82,9 +83,8 @@ def try_program(
         exponent=exponent,
         read_as=tuple(read_as),
     )
-    reply = learner.call(_JOB, request, [recipe], JsonReply, report, data)
-    _, (body,) = _run(learner, reply)
-    return _validate(TRIAL, body)
+    reply, (body,) = _run(learner, learner.call(_JOB, request, [recipe], JsonReply, report, data))
+    return replace(_validate(TRIAL, body), notes=reply.notes)
 
 
 def predict(
@@ -93,13 +93,12 @@ def predict(
     data: Path,
     note: Callable[[str], None],
     *,
-    accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
     future: bool = False,
 ) -> list[Any]:
     """Run `predict.predict` in a worker."""
     preprocessing, _ = open_model(file)
-    request = PredictRequest(accepted=tuple(accepted), read_as=tuple(read_as), future=future)
+    request = PredictRequest(read_as=tuple(read_as), future=future)
     reply, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data))
     for line in reply.notes:
         note(line)
@@ -117,7 +116,6 @@ def report_on(
     data: Path,
     split: JobSplit | None = None,
     *,
-    accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
     since: str | None = None,
     with_traces: bool = False,
@@ -128,14 +126,14 @@ def report_on(
     partition = None if split is None else split.partition
     request = ReportRequest(
         split=split,
-        accepted=tuple(accepted),
         read_as=tuple(read_as),
         partition=partition,
         since=since,
         with_traces=with_traces,
     )
-    _, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data, local=local))
-    return _validate(MODEL_REPORT, body)
+    call = learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data, local=local)
+    reply, (body,) = _run(learner, call)
+    return replace(_validate(MODEL_REPORT, body), notes=reply.notes)
 
 
 def row_scores(learner: ProcessLearner, file: Buffer, data: Path, read_as: Sequence[str] = ()) -> RowScores:
@@ -155,10 +153,11 @@ def finetune(
     """Run `finetuning.finetune` in a worker."""
     preprocessing, _ = open_model(file)
     request = FinetuneRequest(split=split, search=search, partition=split.partition, read_as=tuple(read_as))
-    reply = learner.call(_JOB, request, [preprocessing, file], FinetuneReply, progress, data)
-    _, (body, parameters) = _run(learner, reply)
+    call = learner.call(_JOB, request, [preprocessing, file], FinetuneReply, progress, data)
+    reply, (body, parameters) = _run(learner, call)
+    comparison = replace(_validate(MODEL_COMPARISON, body), notes=reply.notes)
     # The metadata is written here, so that a program cannot change what the file claims.
-    return _validate(MODEL_COMPARISON, body), write_fine_tuned(file, parameters)
+    return comparison, write_fine_tuned(file, parameters)
 
 
 def export(learner: ProcessLearner, file: Buffer, data: Path | None) -> bytes:

@@ -235,12 +235,13 @@ class Worker:
             recipe, source.path, request.rounds, self._progress, request.max_update, source.read_as, request.exponent
         )
         warnings = backend.finish(JobSpec.parse(recipe).recipe, None, checks=True)
-        return {}, [TRIAL.dump_json(replace(trial, notes=(*trial.notes, *warnings)))]
+        return {"notes": [*trial.notes, *warnings]}, [TRIAL.dump_json(replace(trial, notes=()))]
 
     def _finetune(self, request: FinetuneRequest, model: bytes) -> _Reply:
         source = _source(request)
         comparison, file = finetune(model, source.path, request.split, request.search, self._progress, source.read_as)
-        return {}, [MODEL_COMPARISON.dump_json(comparison), open_model(file)[1]]
+        body = MODEL_COMPARISON.dump_json(replace(comparison, notes=()))
+        return {"notes": comparison.notes}, [body, open_model(file)[1]]
 
     def _load_on_all_ranks(self, backend: Backend[Any], request: Request, preprocessing_json: bytes) -> _Loaded:
         with nullcontext() if self._ranks is None else self._ranks.loading(request, preprocessing_json):
@@ -324,19 +325,17 @@ def _report(request: ReportRequest, model: bytes) -> _Reply:
         model,
         _source(request).path,
         request.split,
-        accepted=request.accepted,
         read_as=request.read_as or (),
         since=request.since,
         with_traces=request.with_traces,
     )
-    return {}, [MODEL_REPORT.dump_json(report)]
+    # Only the header keeps the notes' codes.
+    return {"notes": report.notes}, [MODEL_REPORT.dump_json(replace(report, notes=()))]
 
 
 def _predict(request: PredictRequest, model: bytes) -> _Reply:
     source, notes = _source(request), list[str]()
-    predictions = predict(
-        model, source.path, notes.append, accepted=request.accepted, read_as=source.read_as, future=request.future
-    )
+    predictions = predict(model, source.path, notes.append, read_as=source.read_as, future=request.future)
     body = outputs.encode(predictions)
     if len(body) > JSON_BYTES_MAX:
         raise LearnerError(

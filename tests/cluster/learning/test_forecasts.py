@@ -313,8 +313,7 @@ def test_label_history_is_checked_for_codes_and_units(log, train, future):
     scaled = [row | {"y": row["y"] / 1000} for row in log]
 
     assert "--missing y=-9999" in notes_on(coded, future=future)
-    assert "--accept-range y" in notes_on(scaled, future=future)
-    assert "column y" not in notes_on(scaled, future=future, accepted=["y"])
+    assert "column y: most values are" in notes_on(scaled, future=future)
 
 
 def test_future_steps_are_checked_for_units(log, train):
@@ -326,7 +325,6 @@ def test_future_steps_are_checked_for_units(log, train):
 
     assert "column x" not in notes_on(past + planned, future=True)
     assert "column x: in the future steps" in notes_on(past + converted, future=True)
-    assert "column x" not in notes_on(past + converted, future=True, accepted=["x"])
 
 
 def test_future_says_that_it_ignores_unlabelled_rows(log, train):

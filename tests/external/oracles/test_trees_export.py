@@ -51,8 +51,7 @@ class Export:
         estimator = xgboost.XGBClassifier if self.recipe.is_classification else xgboost.XGBRegressor
         self.estimator = estimator(enable_categorical=True)
         self.estimator.load_model(self.path)
-        names = [column.name for column in self.recipe.columns]
-        self.table = feature_table(file, self.data, lambda _: None, accepted=names)
+        self.table = feature_table(file, self.data, lambda _: None)
         write_feature_table(self.table, folder / "features.parquet")
         self.frame = pd.read_parquet(folder / "features.parquet")
         matrix = matrix_of(self.recipe, self.forest.features, read_rows(self.recipe, self.data, labelled=False))

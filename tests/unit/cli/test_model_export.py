@@ -11,6 +11,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import InvalidArgument
+from node.base.findings.acceptance import FindingError
 from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.data.table import read_rows
@@ -129,7 +130,7 @@ def test_features_in_a_wrong_unit_need_the_same_consent_as_predictions(tmp_path)
     file = forest_file("binary", "empty", columns=[{"kind": "numeric", "name": "x"}])[1]
     data = write_rows(tmp_path, [{"x": 1e6 + row} for row in range(50)])
 
-    with pytest.raises(LearnerError, match="--accept-range"):
+    with pytest.raises(FindingError, match="--accept out-of-range:x"):
         run(tmp_path, file, "features", "features.parquet", "--data", data)
     assert (
         "50 rows" in run(tmp_path, file, "features", "features.parquet", "--data", data, "--accept-range", "x").output

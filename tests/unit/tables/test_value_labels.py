@@ -13,8 +13,9 @@ from node.analytics.data.reading import read_rows as read_site
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
 from node.app.authoring.drafts.job import draft_from_rows
+from node.base.findings.acceptance import FindingError, accepting, require_accepted
 from node.base.ml.ports import LearnerError
-from node.learning.data.range_errors import require_ranges
+from node.learning.data.range_errors import range_findings
 from node.learning.data.rows import MISSING
 from node.learning.data.summary import summarize
 from node.learning.data.table import read_rows, read_table
@@ -61,9 +62,10 @@ DIFFERENT_CODINGS = [
 def test_job_approval_stops_on_another_coding_unless_it_is_accepted(tmp_path, categories, values, reason):
     outside = summarize(job("sex", categories), table(tmp_path, "sex", values))[0]["outside"]
 
-    with pytest.raises(LearnerError, match=f"{reason}. Map your values .* --accept-range sex$"):
-        require_ranges(outside, ())
-    require_ranges(outside, ["sex"])
+    with pytest.raises(FindingError, match=f"(?s){reason}. Map your values .* --accept out-of-range:sex$"):
+        require_accepted(range_findings(outside))
+    with accepting(["out-of-range:sex"]):
+        require_accepted(range_findings(outside))
 
 
 @pytest.mark.parametrize(
@@ -85,8 +87,8 @@ def test_job_approval_accepts_new_categories(tmp_path, name, categories, values)
 def test_job_approval_stops_before_other_spellings_of_yes_and_no_become_categories(tmp_path, values):
     outside = summarize(job("married", ["No", "Yes"]), table(tmp_path, "married", values))[0]["outside"]
 
-    with pytest.raises(LearnerError, match="you spell yes and no differently"):
-        require_ranges(outside, ())
+    with pytest.raises(FindingError, match="you spell yes and no differently"):
+        require_accepted(range_findings(outside))
 
 
 @pytest.mark.parametrize(("levels", "values", "reason"), DIFFERENT_CODINGS)

@@ -1,11 +1,12 @@
 """Tells a log's owner which period a forecast covers, and where the log's end makes it doubtful."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 import numpy as np
 
 from node.base.messages import Message
 from node.learning.data.arrays import Indices
+from node.learning.data.range_errors import range_findings
 from node.learning.data.ranges import outside_model
 from node.learning.data.rows import Rows
 from node.learning.data.timeline import Timeline
@@ -29,23 +30,11 @@ def future_notes(recipe: Recipe, rows: Rows, selected: Indices) -> Iterator[str]
     yield from _empty_lags(recipe, future)
 
 
-def unit_warnings(
-    preprocessing: Preprocessing, rows: Rows, selected: Indices, accepted: Collection[str]
-) -> Iterator[str]:
-    """Check the future steps' own inputs. A check of the whole log misses a unit that has changed only at its end.
-
-    This is no error, because a few steps may differ from the training rows as much as one season does from the year.
-    """
-    for name, reason in outside_model(preprocessing, rows.part(selected)).items():
-        if name not in accepted and name != preprocessing.recipe.label_name:
-            yield Message.finding(
-                "future-out-of-range",
-                "column {name}: in the future steps, {reason}. Check the unit at the end of the log. If it is correct, "
-                "add {accept_range}",
-                name=name,
-                reason=reason,
-                accept_range=Message.remedy("accept_range", name),
-            )
+def unit_warnings(preprocessing: Preprocessing, rows: Rows, selected: Indices) -> list[str]:
+    """Check the future steps' own inputs. A check of the whole log misses a unit that has changed only at its end."""
+    outside = outside_model(preprocessing, rows.part(selected))
+    outside.pop(preprocessing.recipe.label_name, None)
+    return range_findings({name: f"in the future steps, {reason}" for name, reason in outside.items()})
 
 
 def _period(clock: Clock, timeline: Timeline) -> str:

@@ -22,11 +22,13 @@ from node.app.folder.program_files import job_outputs
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
+from node.base.findings.acceptance import accepting
 from node.base.ml.ports import LearnerError, Statistics
 from node.base.ports import Writes
 from node.base.types import Digest, Height, Instant, OrgId
 from node.core.permits import EgressPolicy
 from node.edge.rpc import OperatorRefusal
+from node.learning.data.range_errors import range_acceptances
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.access import ACCESS, Ask, Grant
 from node.ledger.contracts.agreements import Operation
@@ -208,13 +210,14 @@ async def test_a_column_outside_the_jobs_range_is_approved_by_its_name_alone(tmp
     job: Any = plain_job()
 
     async def approve(*accepted: str) -> Any:
-        if data_set:
-            return await approvals.with_data_set(job, "ada/rows", b"", accepted)
-        return await approvals.with_file(job, "rows.csv", accepted)
+        with accepting(range_acceptances(accepted)):
+            if data_set:
+                return await approvals.with_data_set(job, "ada/rows", b"")
+            return await approvals.with_file(job, "rows.csv")
 
-    with pytest.raises(OperatorRefusal, match=r"Column income: .* --accept-range income --accept-range 'blood pre"):
+    with pytest.raises(OperatorRefusal, match=r"(?s)^column income: .*:income --accept 'out-of-range:blood pre"):
         await approve()
-    with pytest.raises(OperatorRefusal, match=r"Column blood pressure: low\. .* --accept-range 'blood pressure'$"):
+    with pytest.raises(OperatorRefusal, match=r"(?s)^column blood pressure: low\. .* 'out-of-range:blood pressure'$"):
         await approve("income")
     assert not approvals_of(Folder(tmp_path)), "nothing is noted of what was refused"
 
@@ -401,13 +404,14 @@ async def test_an_attempt_after_a_refusal_gets_a_new_worker_and_a_new_output_fol
     desk = Mounter(Folder(tmp_path))
     desk.outside = {"age": "high"}
     (tmp_path / "rows.csv").write_text("abc")
-    with pytest.raises(OperatorRefusal, match="--accept-range"):
+    with pytest.raises(OperatorRefusal, match="--accept out-of-range:age"):
         await desk.approvals.with_file(plain_job(), "rows.csv")
     assert (desk.mounted, desk.files) == (None, ["abc"])
     desk.outputs.path.chmod(0o755)
 
     (tmp_path / "rows.csv").write_text("ab")
-    prepared = await desk.approvals.with_file(plain_job(), "rows.csv", ["age"])
+    with accepting(["out-of-range:age"]):
+        prepared = await desk.approvals.with_file(plain_job(), "rows.csv")
 
     assert (prepared.approve.rows, desk.mounted, desk.files) == (2, "ab", ["ab"])
     assert desk.outputs.path.stat().st_mode & 0o777 == 0o700

@@ -8,7 +8,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from node.base.ml.ports import LearnerError
+from node.api.training.model_notes import checked_notes
+from node.base.findings.acceptance import FindingError
 from node.base.types import OrgId
 from node.learning.data.ranges import outside_model, outside_recipe
 from node.learning.data.rows import Rows, transformed
@@ -210,11 +211,13 @@ def test_nothing_is_predicted_from_thousands_read_as_decimals_unless_the_column_
     right, wrong = write(tmp_path / "right.csv", INCOMES), write(tmp_path / "wrong.csv", THOUSANDS)
     file = train_baseline(declared, [right], 1)
 
-    with pytest.raises(LearnerError, match=r"^Column income: .* add --accept-range income$"):
-        predict(file, wrong, accepted=["age"])
+    predict(file, right, (usual := []).append)
+    predict(file, wrong, (notes := []).append)
 
-    assert len(predict(file, right)) == 20
-    assert len(predict(file, wrong, accepted=["income"])) == 20
+    with pytest.raises(FindingError, match=r"(?s)^column income: .* add --accept out-of-range:income$"):
+        checked_notes(notes, accept_range=["age"])
+    assert checked_notes(usual) == tuple(usual)
+    assert not any("most values" in note for note in checked_notes(notes, accept_range=["income"]))
 
 
 @pytest.mark.parametrize("others", ["b", "bcd"])

@@ -121,8 +121,8 @@ def test_changing_the_future_keeps_predictions(models, write, kind, seed, now):
     changed = log | {name: np.where(log["t"] > now, other[name], log[name]) for name in log.keys() - {"g", "t"}}
     added = {name: values[other["t"] > now] for name, values in other.items()}
 
-    before = np.array(predict(models[kind], write(log), accepted=["x"]))
-    after = np.array(predict(models[kind], write(changed, added), accepted=["x"]))[: len(before)]
+    before = np.array(predict(models[kind], write(log)))
+    after = np.array(predict(models[kind], write(changed, added)))[: len(before)]
 
     is_due = log["t"] <= now + HORIZON
     # A matrix product in float32 may round differently for another number of rows.

@@ -9,6 +9,7 @@ from typer.testing import CliRunner
 
 from node.api import Member
 from node.app.tasks.allowlist import local_learner
+from node.base.findings.acceptance import FindingError, require_accepted
 from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.data.codes import suspected_codes
@@ -82,12 +83,16 @@ def run(*words):
         ("stats", "validate"),
     ],
 )
-def test_commands_warn_until_a_code_is_declared_or_confirmed(tmp_path, monkeypatch, command):
+def test_commands_stop_until_a_code_is_declared_or_confirmed(tmp_path, monkeypatch, command):
     monkeypatch.chdir(tmp_path)
     words = (*command, train(tmp_path, TREES), "--data")
     coded, clean = write(tmp_path / "coded.csv", 999), write(tmp_path / "clean.csv", "")
 
-    assert WARNING in run(*words, coded).output
+    stopped = CliRunner().invoke(lepton, list(map(str, (*words, coded)))).exception
+
+    assert isinstance(stopped, FindingError)
+    assert WARNING in str(stopped)
+    assert not (tmp_path / "features.parquet").exists()
     for options in ((clean,), (coded, "--missing", "weight=999"), (coded, "--real", "weight=999")):
         assert "missing-value code" not in run(*words, *options).output
 
@@ -120,8 +125,10 @@ def test_a_range_error_names_the_code_that_causes_it(tmp_path):
     model = train(tmp_path, RECIPE | {"columns": [{"kind": "numeric", "name": "weight", "range": [30, 200]}]})
     (tmp_path / "row.csv").write_text("weight\n999\n")
 
-    with pytest.raises(LearnerError, match=r"--accept-range weight.*--missing weight=999"):
-        predict(model.read_bytes(), tmp_path / "row.csv")
+    predict(model.read_bytes(), tmp_path / "row.csv", (notes := []).append)
+
+    with pytest.raises(FindingError, match=r"(?s)--missing weight=999.*--accept out-of-range:weight"):
+        require_accepted(notes)
 
 
 @pytest.mark.parametrize("code", [999, 99999, -9])
