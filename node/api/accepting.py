@@ -1,7 +1,8 @@
 """The argument `accept` of the client's methods. See docs/findings.md."""
 
 import functools
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, ParamSpec, TypeVar
 
 from node.api.session import Session
@@ -23,12 +24,17 @@ def takes_accept(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Cor
     async def call(*arguments: P.args, **options: P.kwargs) -> T:
         owner: Any = arguments[0]
         accept: Any = options.get("accept", ())
-        with accepting(accept):
-            result = await method(*arguments, **options)
-        session: Session = owner._session
-        # Drafts and predictions also work without a member.
-        if accept and Folder(session.folder).settings.exists():
-            await session.record(ACCEPTED_EVENT, what=method.__qualname__.lower(), accepted=accept)
-        return result
+        async with audited_accepting(owner._session, method.__qualname__.lower(), accept):
+            return await method(*arguments, **options)
 
     return call
+
+
+@asynccontextmanager
+async def audited_accepting(session: Session, what: str, accept: Sequence[str]) -> AsyncIterator[None]:
+    """Like `accepting`. If the block succeeds, the audit trail records the acceptances with the call `what`."""
+    with accepting(accept):
+        yield
+    # Drafts and predictions also work without a member.
+    if accept and Folder(session.folder).settings.exists():
+        await session.record(ACCEPTED_EVENT, what=what, accepted=accept)

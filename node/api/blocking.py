@@ -71,6 +71,7 @@ def local_stats(
     missing: Sequence[str] = (),
     real: Sequence[str] = (),
     derive: Sequence[str] = (),
+    accept: Sequence[str] = (),
 ) -> Any:
     """Return the queries of `member.stats` for a local file. They need no member, and no disclosure rule applies.
 
@@ -80,6 +81,7 @@ def local_stats(
         missing: Its missing codes, each as `COLUMN=CODE`.
         real: Values that only look like missing codes, each as `COLUMN=VALUE`.
         derive: Columns to compute, such as `bmi = weight / (height / 100)^2`.
+        accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
     Example::
 
@@ -87,7 +89,12 @@ def local_stats(
     """
     return blocking(
         Member("lepton").stats.on_file(
-            Path(data).expanduser().absolute(), read_as=read_as, missing=missing, real=real, derive=derive
+            Path(data).expanduser().absolute(),
+            read_as=read_as,
+            missing=missing,
+            real=real,
+            derive=derive,
+            accept=accept,
         )
     )
 

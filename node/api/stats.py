@@ -92,12 +92,13 @@ class Stats(Queries):
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
         derive: Sequence[str] = (),
+        accept: Sequence[str] = (),
     ) -> "LocalStats":
         """Return the same queries for a local file. The arguments are those of `lepton.local_stats`."""
         # Imported lazily: loads pyarrow.
         from node.api.statistics.local_stats import LocalStats
 
-        return LocalStats(self._session, Path(data), read_as, missing, real, derive)
+        return LocalStats(self._session, Path(data), read_as, missing, real, derive, accept)
 
     async def list(self, study: str = "") -> builtins.list[QuerySummary]:
         """List a study's most recent queries, newest first."""

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.plan_versions import why_too_new
+from node.api.accepting import takes_accept
 from node.api.arguments import check_reason, parse_digest
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.column_names import check_declared_names
@@ -18,10 +19,10 @@ from node.api.datasets.local_data import find_data
 from node.api.errors import InvalidArgument
 from node.api.membership.about import confirm_about
 from node.api.oversight.comments import commenting
-from node.api.session import Question, Session, accepted, run_in_thread
+from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Catalog, QuerySummary, Study, StudyReview, StudySummary
-from node.api.study.approval import prepared_approval
-from node.api.study.choice import current_study, file_of, naming_study, plan_of
+from node.api.study.approval import prepared_approval, submit_approval
+from node.api.study.choice import current_study, file_of, plan_of
 from node.api.study.columns import stored_column_notes
 from node.api.study.consent import give_consent, require_consent_possible, submit_consent
 from node.api.study.refresh import TIMEOUT_S, refresh
@@ -31,7 +32,7 @@ from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.read_hints import header_hints
 from node.base.types import OrgId
-from node.edge.rpc import AWAITS_SECOND, DaemonRefused, DaemonUnreachable, Outcome, topics
+from node.edge.rpc import AWAITS_SECOND, DaemonUnreachable, Outcome, topics
 from node.edge.rpc.actor import caller
 from node.edge.rpc.inbox_shapes import ids_of
 from node.ledger.contracts import studies
@@ -90,6 +91,7 @@ class Studies:
         studies = [study for study in await client.query(topics.STUDIES) if study["id"] in study_ids]
         return studies, [await client.query(topics.QUERY, query=id_) for id_ in ids_of(inbox, "query")]
 
+    @takes_accept
     async def draft(
         self,
         table: Path | str = "",
@@ -105,6 +107,7 @@ class Studies:
         unit: str | None = None,
         ranges: Sequence[str] = (),
         accept_header: bool = False,
+        accept: Sequence[str] = (),
     ) -> StudyDraft:
         """Draft a study without publishing it. Works without the daemon.
 
@@ -125,6 +128,7 @@ class Studies:
                 person's n selected rows then counts 1/n.
             ranges: Public ranges for a private study, each as `COLUMN=LOW,HIGH`.
             accept_header: Accept column names that resemble the rows.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
         """
         # Imported lazily: loads pyarrow.
         from node.api.study.drafts import DraftRequest, draft_study
@@ -135,11 +139,12 @@ class Studies:
         )
         return StudyDraft(*await draft_study(self._session, request, self._catalog, _today()))
 
-    async def propose(self, file: Path | str) -> Outcome:
+    @takes_accept
+    async def propose(self, file: Path | str, *, accept: Sequence[str] = ()) -> Outcome:
         """Propose a study. The file's contents, except comments, become permanently visible to all members.
 
         The outcome's `id` is the study's, and its `notes` name the owners whose data sets lack a column.
-        Raises `StudyFileError` if the file is invalid.
+        `accept` is as in `draft`. Raises `StudyFileError` if the file is invalid.
         """
         from node.app.authoring.files.studyfile import read_study_file
 
@@ -155,8 +160,9 @@ class Studies:
         """Check data against a study's plan, without approving it. The arguments are those of `approve`."""
         options.pop("allow_without_me", None)
         options.pop("comment", None)
-        async with prepared_approval(self._session, await self.get(study), data, **options) as (review, _):
-            return review
+        with accepting(options.pop("accept", ())):
+            async with prepared_approval(self._session, await self.get(study), data, **options) as (review, _):
+                return review
 
     async def approve(
         self,
@@ -214,12 +220,10 @@ class Studies:
                 confirmed, or is too similar to a version that another study uses, or was pooled with an owner that the
                 study leaves out without its consent. The message lists each problem with its remedy.
         """
-        from node.api.reviews.questions import confirm_study
-
         details = await self.get(study)
         if allow_without_me:
             await require_consent_possible(self._session, details)
-        async with prepared_approval(
+        approval = prepared_approval(
             self._session,
             details,
             data,
@@ -235,17 +239,14 @@ class Studies:
             include=include,
             accept_exact=accept_exact,
             follow=follow,
-        ) as (review, submit):
-            if review["problems"]:
-                problems = Message("\n").join(review["problems"])
-                raise DaemonRefused(await naming_study(self._session, problems, details["id"]))
-            with accepting(accept), commenting(comment):
-                await confirm_study(self._session, details, review, allow_without_me=allow_without_me)
-                outcome = accepted(await submit())
+        )
+        with accepting(accept), commenting(comment):
+            outcome = await submit_approval(self._session, details, approval, allow_without_me=allow_without_me)
         if allow_without_me and (consent := await submit_consent(self._session, details)).code == AWAITS_SECOND:
             return replace(outcome, notes=(*outcome.notes, consent.reason))
         return outcome
 
+    @takes_accept
     async def amend(
         self,
         study: str = "",
@@ -269,6 +270,7 @@ class Studies:
         disclosure: str | None = None,
         ranges: Sequence[str] = (),
         epsilon: float | None = None,
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Propose a new version of a study, which replaces it once all owners have approved that.
 
@@ -295,6 +297,7 @@ class Studies:
             disclosure: `guarded` or `exact`. Owners must accept a change to `exact`.
             ranges: Public ranges of numeric columns, each as `COLUMN=LOW,HIGH`.
             epsilon: A private study's new ε, which includes what it has spent.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.amending import amend, fit_to_data
@@ -335,7 +338,8 @@ class Studies:
         outcome = await self._propose(plan, terms, base.about.terms(base.keep_until), details.get("about", {}))
         return replace(outcome, notes=(*notes, *(f"Amended {label}: {text}" for label, text in changed)))
 
-    async def refresh(self, study: str = "", *, timeout_s: float = TIMEOUT_S) -> Outcome:
+    @takes_accept
+    async def refresh(self, study: str = "", *, timeout_s: float = TIMEOUT_S, accept: Sequence[str] = ()) -> Outcome:
         """Move a study to the latest version of each owner's data set, with unchanged terms. See docs/monthly.md.
 
         The outcome's `id` is that of the study's newest version. That is active unless an owner must still approve it,
@@ -344,6 +348,7 @@ class Studies:
         Args:
             study: The id of any version of the study, or a unique prefix.
             timeout_s: How many seconds to wait for the daemons of the owners that follow the study.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
         """
         return await refresh(self._session, await self.get(study), timeout_s)
 

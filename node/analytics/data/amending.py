@@ -23,7 +23,7 @@ from node.analytics.spec.events import with_likely_event_last
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import ALL, SITE, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
-from node.base.messages import Message, plain
+from node.base.messages import Message, is_warning, plain
 from node.tables import TableSource
 from node.tables.matcher import merged_spellings
 from node.tables.read_as import AUTO_DETECT, ReadAs
@@ -176,7 +176,7 @@ def fit_to_data(
                 "{--level}, {--range}, {--cuts} or {--missing}"
             )
         )
-    readers = read_columns(source, plan, choices, read_as)[1]
+    rows, readers, _ = read_columns(source, plan, choices, read_as)
     suspected = suspected_codes(readers, choices, read_as)
     notes = [
         Message.note(
@@ -213,7 +213,7 @@ def fit_to_data(
             if cuts := cut_points(numbers[name][np.isfinite(numbers[name])], plan.k):
                 plan = _changed(plan, name, cuts=cuts)
                 notes.append(f"{name}: added cut points")
-    return plan, tuple(notes)
+    return plan, (*filter(is_warning, rows.notes), *notes)
 
 
 def _lacks_cuts(column: Column) -> bool:

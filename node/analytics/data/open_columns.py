@@ -17,6 +17,7 @@ from node.tables import TableSource
 from node.tables.matcher import differing_in_zeros, merged_spellings
 from node.tables.read_as import ReadAs
 
+LEVELS_PUBLISHED: Final = "levels-published"
 ADDED_MAX: Final = 12
 """For one column. More are probably free text, or another coding."""
 
@@ -65,7 +66,7 @@ def describe_levels(added: Added) -> Iterator[str]:
     """The notes for the owner."""
     for name, levels in added.items():
         yield Message.finding(
-            "levels-published",
+            LEVELS_PUBLISHED,
             "{column}: approving adds {values} to the plan, permanently and for all members to read. If that is "
             "another spelling of a level, recode it. To keep it private, pass {missing}",
             column=name,

@@ -7,6 +7,7 @@ from pathlib import Path
 import numpy as np
 
 from node.analytics.data.choices import Choices
+from node.analytics.data.open_columns import LEVELS_PUBLISHED
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.registry import computation_for, procedure_for
 from node.analytics.spec.earlier_fits import EarlierFit
@@ -19,7 +20,7 @@ from node.analytics.sums.state import Withheld
 from node.analytics.sums.vetoes import explain_veto
 from node.analytics.worker.messages import Contribute, Contributed, Load, Loaded, Table
 from node.analytics.worker.process import Worker
-from node.base.messages import Message, without_label
+from node.base.messages import Message, has_code, without_label
 from node.base.read_hints import layout_warnings
 from node.base.sandbox.data_digests import data_digest
 from node.tables import TableError
@@ -43,11 +44,15 @@ class LocalStudy:
         self.plan = with_added_levels(plan, added) if added else plan
         self.incomplete = sorted({name for review in reviews for name in review.incomplete})
         """The columns in which some site has missing values."""
-        self.row_notes = [
-            Message(without_label(note), f" (site {site})")
+        self.findings = [
+            Message(note, f" (site {site})")
             for site, review in zip(self.sites, reviews, strict=True)
             for note in review.notes
-            if layout_warnings([note]) or Message(note).code.startswith("redcap-")
+            if not has_code(note, LEVELS_PUBLISHED)
+        ]
+        """What the owners would have to read or accept. A rehearsal publishes no level."""
+        self.row_notes = [
+            without_label(note) for note in self.findings if layout_warnings([note]) or note.code.startswith("redcap-")
         ]
         """What each owner would be told about the rows that are read."""
 

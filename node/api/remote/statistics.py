@@ -14,6 +14,7 @@ from node.api.shapes import Catalog, QuerySummary, StudySummary
 from node.api.stats import Stats
 from node.api.studies import Studies
 from node.api.study.choice import plan_of
+from node.base.findings.acceptance import accepting
 from node.edge.rpc import Outcome
 
 _COLUMN_CHANGES = (
@@ -38,8 +39,9 @@ class RemoteStudies(Studies):
         waiting = await self._session.call("member.waiting")
         return waiting["studies"], waiting["queries"]
 
-    async def propose(self, file: Path | str) -> Outcome:
-        outcome: Outcome = await self._session.call("studies.propose", text=_text_of(file))
+    async def propose(self, file: Path | str, *, accept: Sequence[str] = ()) -> Outcome:
+        with accepting(accept):
+            outcome: Outcome = await self._session.call("studies.propose", text=_text_of(file))
         return outcome
 
     async def amend(
@@ -49,12 +51,14 @@ class RemoteStudies(Studies):
         file: Path | str | None = None,
         data: Path | str | None = None,
         read_as: Sequence[str] = (),
+        accept: Sequence[str] = (),
         **changes: Any,
     ) -> Outcome:
-        if data is not None:
-            return await self._amend_for(self._session.find_file(Path(data)), read_as, study, file, changes)
-        text = {} if file is None else {"text": _text_of(file)}
-        outcome: Outcome = await self._session.call("studies.amend", study=study, **text, **changes)
+        with accepting(accept):
+            if data is not None:
+                return await self._amend_for(self._session.find_file(Path(data)), read_as, study, file, changes)
+            text = {} if file is None else {"text": _text_of(file)}
+            outcome: Outcome = await self._session.call("studies.amend", study=study, **text, **changes)
         return outcome
 
     async def _catalog(self, word: str) -> Catalog:

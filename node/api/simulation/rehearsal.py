@@ -39,13 +39,14 @@ from node.api.statistics.spending import Spending
 from node.api.stats_result import StatsResult
 from node.app.authoring.files.studyfile import read_study_file
 from node.app.jobs.queries import require_bounded
+from node.base.findings.acceptance import accepting, require_accepted
 from node.base.limits import PARTICIPANTS_MAX
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
 from node.base.read_hints import hints_for_copy
 from node.learning.data.split import write_table
 from node.learning.data.table import read_table
-from node.tables import as_text, file_source, parse_read_as, plain
+from node.tables import as_text, file_source, open_rows, parse_read_as, plain
 from node.tables.matching import match_names
 
 
@@ -62,6 +63,7 @@ class Setup:
     derive: Sequence[str] = ()
     levels: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """Columns that the draft must treat as categorical, with their levels in order, as R's factors have them."""
+    accept: Sequence[str] = ()
 
 
 class Rehearsal(Queries):
@@ -82,12 +84,18 @@ class Rehearsal(Queries):
         """The study of this file or else the default one, and the notes of its draft. Raises `ExplainedError`."""
         file = file or self._setup.study
         if file not in self._studies:
-            paths, read_as = self._sites()
-            plan, notes = (_read_plan(file), ()) if file else self._draft(paths, read_as)
-            choices = parse_choices(missing=self._setup.missing, real=self._setup.real)
-            plan = amend(plan, derive=self._setup.derive)
-            self._studies[file] = LocalStudy(plan, paths, choices, read_as), notes
+            with accepting(self._setup.accept):
+                self._studies[file] = self._approve(file)
         return self._studies[file]
+
+    def _approve(self, file: str) -> tuple[LocalStudy, tuple[str, ...]]:
+        paths, read_as = self._sites()
+        plan, notes = (_read_plan(file), ()) if file else self._draft(paths, read_as)
+        choices = parse_choices(missing=self._setup.missing, real=self._setup.real)
+        plan = amend(plan, derive=self._setup.derive)
+        study = LocalStudy(plan, paths, choices, read_as)
+        require_accepted(study.findings)
+        return study, notes
 
     async def _run(self, request: QueryRequest, study: str, cohort: str | None, spending: Spending) -> StatsResult:
         return await run_in_thread(lambda: self._answer(request, study, cohort, spending))
@@ -161,6 +169,8 @@ class Rehearsal(Queries):
         if not split_by:
             return dict(zip(site_names(data), (path for _, path in data), strict=True)), read_as
         folder = Path(tempfile.mkdtemp(dir=self._scratch))
+        # The parts are copies, which no longer show what is doubtful about the file.
+        require_accepted(open_rows(file_source(data[0][1]), for_analysis=True, read_as=parse_read_as(read_as)).notes)
         parts = divide(Division(split_by, None, read_as), data[0][1], folder, None, lambda _note: None)
         return dict(parts), hints_for_copy(read_as)
 
@@ -195,6 +205,7 @@ def rehearse(
     missing: Sequence[str] = (),
     real: Sequence[str] = (),
     derive: Sequence[str] = (),
+    accept: Sequence[str] = (),
 ) -> Any:
     """Return the queries of `member.stats` for several sites on this machine. They answer and refuse as daemons do.
 
@@ -206,6 +217,7 @@ def rehearse(
         missing: Their missing codes, each as `COLUMN=CODE`.
         real: Values that only look like missing codes, each as `COLUMN=VALUE`.
         derive: Columns to compute, such as `bmi = weight / (height / 100)^2`.
+        accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
     Example::
 
@@ -215,7 +227,8 @@ def rehearse(
         data = [data]
     named = data.items() if isinstance(data, Mapping) else [("", path) for path in data]
     sites = [(name, Path(path).expanduser().absolute()) for name, path in named]
-    return blocking(Rehearsal(Setup(sites, split_by, str(study), read_as, missing, real, derive), keeps_fits=True))
+    setup = Setup(sites, split_by, str(study), read_as, missing, real, derive, accept=accept)
+    return blocking(Rehearsal(setup, keeps_fits=True))
 
 
 def _read_plan(file: str) -> Plan:

@@ -1,6 +1,7 @@
 """Statistical queries on a local file, with the arithmetic of a study and none of its disclosure rules."""
 
 from collections.abc import Iterable, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from pathlib import Path
 
@@ -29,6 +30,7 @@ from node.analytics.spec.plan import SITE, Cohort, NumericColumn, Plan, parse_pl
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm
 from node.analytics.sums.frame import Frame
+from node.api.accepting import audited_accepting
 from node.api.datasets.local_data import find_data, is_data_set
 from node.api.errors import InvalidArgument
 from node.api.queries import Queries
@@ -39,7 +41,8 @@ from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study.choice import plan_of
 from node.app.authoring.files.studyfile import read_study_file
-from node.base.messages import Message, without_label
+from node.base.findings.acceptance import require_accepted
+from node.base.messages import Message, is_detail, without_label
 from node.tables import TableSource, code_hints, column_names, file_source
 from node.tables.read_as import parse_read_as
 
@@ -67,6 +70,7 @@ class LocalStats(Queries):
         missing: Sequence[str],
         real: Sequence[str] = (),
         derive: Sequence[str] = (),
+        accept: Sequence[str] = (),
     ) -> None:
         self._session = session
         self._data = data if is_data_set(session, data) else session.find_file(data)
@@ -74,6 +78,7 @@ class LocalStats(Queries):
         self._read_as = parse_read_as(read_as)
         self._choices = parse_choices(missing=missing, real=real)
         self._definitions = parse_definitions(derive)
+        self._accept = accept
 
     async def _run(self, request: QueryRequest, study: str, cohort: str | None, spending: Spending) -> StatsResult:
         spending.reject("a query on your own file adds no noise")
@@ -85,7 +90,7 @@ class LocalStats(Queries):
         notes: tuple[str, ...] = ()
         if plan is not None and plan.disclosure == "private":
             notes = (_NOT_PRIVATE, *[_NOT_WEIGHTED] * (plan.unit is not None), *_why_rejected(plan, request))
-        async with find_data(self._session, self._data) as path:
+        async with self._accepting(), find_data(self._session, self._data) as path:
             result = await run_in_thread(lambda: self._compute(path, request, plan, cohort))
         return StatsResult(result.report, notes=notes)
 
@@ -103,13 +108,17 @@ class LocalStats(Queries):
             for pairs in (self._choices.missing, self._choices.real)
         )
         content = await read_model(self._session, model)
-        hints = await reading_hints(
-            self._session, model, content, (*self._options, *code_hints(missing, real)), labelled=True
-        )
         folder, notes = self._session.folder, list[str]()
-        async with find_data(self._session, self._data, shows_rows=False) as path:
+        async with self._accepting(), find_data(self._session, self._data, shows_rows=False) as path:
+            hints = await reading_hints(
+                self._session, model, content, (*self._options, *code_hints(missing, real)), labelled=True
+            )
             result, analysis = await run_in_thread(lambda: validate_file(folder, content, path, hints, notes.append))
-        return StatsResult(build_report(result, analysis), notes=notes)
+            require_accepted(notes)
+        return StatsResult(build_report(result, analysis), notes=_for_report(notes))
+
+    def _accepting(self) -> AbstractAsyncContextManager[None]:
+        return audited_accepting(self._session, "stats.on_file", self._accept)
 
     async def _study_plan(self, study: str) -> Plan:
         if study.lower().endswith(".toml"):
@@ -139,6 +148,7 @@ class LocalStats(Queries):
             rows = read_private(source, private.model_copy(update={"columns": plan.columns}), choices, self._read_as)
         else:
             rows = read_rows(source, plan, choices, self._read_as)
+        require_accepted(rows.notes)
         if (
             not private
             and isinstance(query, Glm)
@@ -166,7 +176,7 @@ class LocalStats(Queries):
             result.pop("identifiers", None)
         notes = (
             *left_out,
-            *map(without_label, rows.notes),
+            *_for_report(rows.notes),
             *describe_suspected(rows.suspected),
         )
         if cohort is not None and (lacking := [each for each in incomplete if each not in complete_in(base)]):
@@ -210,6 +220,11 @@ class LocalStats(Queries):
             fields = {"cuts": cut_points(values, 1), "boundary_knots": value_range(values), "exposure": True}
             columns[name] = columns[name].model_copy(update=fields)
         return plan.model_copy(update={"columns": columns})
+
+
+def _for_report(notes: Iterable[str]) -> list[str]:
+    """A report labels its warnings itself, and has no place for details."""
+    return [without_label(note) for note in notes if not is_detail(note)]
 
 
 def _without_undefined(analysis: Analysis, frame: Frame) -> tuple[Frame, Sequence[str]]:

@@ -1,7 +1,7 @@
 """Hands the data for a study's approval to the daemon."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -9,12 +9,35 @@ from typing import Any
 from node.analytics.data.choices import parse_choices
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument
-from node.api.session import Session, run_in_thread
+from node.api.session import Session, accepted, run_in_thread
 from node.api.shapes import Study, StudyReview
-from node.api.study.choice import plan_of
+from node.api.study.choice import naming_study, plan_of
+from node.base.findings.acceptance import ACCEPTED, stop_message, unaccepted
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
-from node.edge.rpc import Outcome
+from node.edge.rpc import DaemonRefused, Outcome
+
+Prepared = tuple[StudyReview, Callable[[], Awaitable[Outcome]]]
+
+
+async def submit_approval(
+    session: Session, details: Study, approval: AbstractAsyncContextManager[Prepared], *, allow_without_me: bool
+) -> Outcome:
+    """Confirm and submit a `prepared_approval`. Raises `DaemonRefused` with all problems and unaccepted findings."""
+    from node.api.reviews.data import chosen_version
+    from node.api.reviews.questions import confirm_study
+    from node.api.reviews.study import study_review
+
+    async with approval as (review, submit):
+        if not review["problems"]:
+            await confirm_study(session, details, review, allow_without_me=allow_without_me)
+            return accepted(await submit())
+        lines = list(review["problems"])
+        # A resumption names its data as NAME@NUMBER.
+        data = await chosen_version(session, review["data"].partition("@")[0], review.get("version"))
+        if findings := unaccepted(study_review(details, data, review["notes"]).warnings, ACCEPTED.get()):
+            lines.append(stop_message(findings))
+        raise DaemonRefused(await naming_study(session, Message("\n").join(lines), details["id"]))
 
 
 @asynccontextmanager
@@ -29,7 +52,7 @@ async def prepared_approval(
     include: Sequence[str] = (),
     follow: bool = False,
     **options: Any,
-) -> AsyncIterator[tuple[StudyReview, Callable[[], Awaitable[Outcome]]]]:
+) -> AsyncIterator[Prepared]:
     """Make the data readable by the daemon. Yields its review, and the call that approves the study with it."""
     # Imported lazily: loads pyarrow.
     from node.app.consent.datasets.data_import import needs_vault, readable_rows

@@ -20,6 +20,7 @@ from node.app.authoring.files.studyfile import DEFAULT_PURPOSE, new_study, study
 from node.app.text.member_lists import some_of
 from node.app.text.purposes import is_same_purpose
 from node.base.extras import optional_imports
+from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 from node.base.table_formats import table_stem
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
@@ -69,6 +70,7 @@ async def draft_study(
             await run_in_thread(lambda: check_draft_header(session, request.table, path, request.read_as))
             draft = await run_in_thread(lambda: _from_table(path, request))
         subject = table_stem(path.name)
+    require_accepted(draft.notes)
     study = new_study(request.name or f"Study of {subject}", draft, owners, request.analysts, today, purpose)
     protocol = await session.known_protocol()
     # As with other recent keys, `propose` explains it if the network turns out to be older.

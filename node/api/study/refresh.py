@@ -14,6 +14,7 @@ from node.api.shapes import Study, StudySite, StudySummary
 from node.api.study.choice import newest_version, short
 from node.app.text.data_versions import version_text
 from node.app.text.member_lists import offline_members, some_of
+from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 from node.edge.rpc import Outcome, topics
 from node.ledger.contracts import studies
@@ -33,7 +34,9 @@ async def refresh(session: Session, study: Study, timeout_s: float) -> Outcome:
         )
     current = await _version_to_refresh(session, study)
     id_ = parse_digest(current["id"], "study")
-    for warning in await run_in_thread(lambda: _outdated_joins(session, current)):
+    warnings = await run_in_thread(lambda: _outdated_joins(session, current))
+    require_accepted(warnings)
+    for warning in warnings:
         session.say(warning)
     if _needs_refresh(current):
         await _require_members(session, current)

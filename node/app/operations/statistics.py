@@ -8,6 +8,7 @@ from node.analytics.spec.kinds import KINDS, QueryKind
 from node.app.operations.arguments import (
     APPROVAL_DATA,
     APPROVAL_FILE,
+    Accept,
     FormFile,
     Id,
     Number,
@@ -42,6 +43,7 @@ _AMENDMENTS = {
     "k": Number | None,
     "disclosure": Text | None,
     "epsilon": float | None,
+    "accept": Accept,
 }
 
 
@@ -76,8 +78,8 @@ ROWS: Final = (
         "studies.propose",
         ANALYST,
         "ledger",
-        Method("Propose a study, permanently and to all members.", "Outcome", {"text": StudyText}),
-        form=Form({"file": FormFile}),
+        Method("Propose a study, permanently and to all members.", "Outcome", {"text": StudyText}, {"accept": Accept}),
+        form=Form({"file": FormFile}, {"accept": Accept}),
         commands=("study propose",),
     ),
     Operation(
@@ -97,6 +99,7 @@ ROWS: Final = (
             optional={
                 "study": StudyId,
                 "timeout_s": Annotated[float, Field(ge=0, description="How long to wait for the owners.")],
+                "accept": Accept,
             },
         ),
         commands=("study refresh",),

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.basics import INTEGER_MAX, Json
+from node.cli.basics import INTEGER_MAX, Accept, Json
 from node.cli.jobs.draft_options import ReadAs
 
 QueryId = Annotated[str, typer.Argument(help="The query id, or a prefix of it.")]
@@ -114,6 +114,7 @@ class Source:
         ),
     ] = None
     read_as: ReadAs = None
+    accept: Accept = None
 
 
 @dataclass(frozen=True, slots=True)

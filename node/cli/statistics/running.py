@@ -69,7 +69,8 @@ def _lead(result: "StatsResult") -> str:
 
 def _queries(member: Member, source: Source) -> "Queries":
     """The queries of a rehearsal, of one file, or else of the member."""
-    reading: dict[str, Any] = {name: getattr(source, name) or () for name in ("read_as", "missing", "real", "derive")}
+    names = ("read_as", "missing", "real", "derive", "accept")
+    reading: dict[str, Any] = {name: getattr(source, name) or () for name in names}
     if source.data and (len(source.data) > 1 or source.split_by):
         from node.api.simulation.rehearsal import Rehearsal, Setup
 
@@ -82,4 +83,6 @@ def _queries(member: Member, source: Source) -> "Queries":
         raise CommandError(f"--derive applies only to --data; in a study, use `{suggest('study amend')} --derive`")
     if source.missing or source.real or source.read_as:
         raise CommandError("--missing, --real and --read-as apply only to --data; a study declares its missing codes")
+    if source.accept:
+        raise CommandError("--accept applies only to --data; in a study, each owner accepts when it approves")
     return member.stats

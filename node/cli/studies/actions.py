@@ -84,6 +84,7 @@ def new(
     ranges: Ranges = None,
     read_as: ReadAs = None,
     accept_header: AcceptHeader = False,
+    accept: Accept = None,
     force: Force = False,
 ) -> None:
     """Draft a study from one site's rows, with their columns, missing codes and cohorts.
@@ -108,6 +109,7 @@ def new(
             analysts=analyst or (),
             read_as=read_as or (),
             accept_header=accept_header,
+            accept=accept or (),
             disclosure=disclosure,
             epsilon=epsilon,
             delta=delta,
@@ -127,6 +129,7 @@ def new(
 def propose(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The study file.")],
+    accept: Accept = None,
     yes: Annotated[
         bool, typer.Option("--yes", help="Publish the file's [about] without asking for confirmation.")
     ] = False,
@@ -141,7 +144,7 @@ def propose(
     """
 
     async def submit(member: Member) -> tuple[Outcome, Study]:
-        outcome = await member.studies.propose(file)
+        outcome = await member.studies.propose(file, accept=accept or ())
         return outcome, await member.studies.get(outcome.id)
 
     outcome, study = call_member(context.obj, submit, yes=yes, json=json)
@@ -303,6 +306,7 @@ def amend(
         _repeated("MEMBER", "Leave out a data owner that has withdrawn. A guarded study needs its consent."),
     ] = None,
     read_as: ReadAs = None,
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -340,6 +344,7 @@ def amend(
             ranges=ranges or (),
             epsilon=epsilon,
             disclosure=disclosure,
+            accept=accept or (),
         ),
         yes=yes,
         json=json,

@@ -7,7 +7,7 @@ import typer
 from node.api import Member, Outcome
 from node.api.shapes import Study
 from node.api.study.refresh import TIMEOUT_S, version_rows
-from node.cli.basics import CommandError, Json, print_json, print_note, print_table, print_text
+from node.cli.basics import Accept, CommandError, Json, print_json, print_note, print_table, print_text
 from node.cli.common import call_member
 
 
@@ -17,6 +17,7 @@ def refresh(
     timeout: Annotated[
         float, typer.Option(min=0, metavar="SECONDS", help="How long to wait for the owners' daemons.")
     ] = TIMEOUT_S,
+    accept: Accept = None,
     json: Json = False,
 ) -> None:
     """Move a study to the latest version of each owner's data set.
@@ -29,7 +30,7 @@ def refresh(
     """
 
     async def submit(member: Member) -> tuple[Outcome, Study]:
-        outcome = await member.studies.refresh(study, timeout_s=timeout)
+        outcome = await member.studies.refresh(study, timeout_s=timeout, accept=accept or ())
         return outcome, await member.studies.get(outcome.id)
 
     outcome, refreshed = call_member(context.obj, submit, json=json)
