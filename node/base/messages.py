@@ -211,14 +211,9 @@ def has_code(text: str, *codes: str) -> bool:
     return any(finding.name in codes for finding in Message(text).findings)
 
 
-def reads_as_warning(text: str) -> bool:
-    """Whether a terminal shows a note as a warning. Unlike `is_warning`, it also holds for a sandbox's plain text."""
-    return text.startswith(_WARNING_LABEL)
-
-
 def as_note(text: str) -> str:
     """A note as a terminal shows it, after the label `note:`. A warning has its own label instead."""
-    if reads_as_warning(text):
+    if is_warning(text):
         return text
     return Message("note: ", text)
 

@@ -22,6 +22,7 @@ from node.api.simulation.request import REQUEST_FILE, RESULT_FILE, Request, Simu
 from node.api.simulation.result import Simulation
 from node.base.environment import child_environment
 from node.base.errors import ExplainedError
+from node.base.findings.acceptance import ACCEPTED, accepting
 from node.base.limits import PARTICIPANTS_MAX
 from node.base.machine import usable_cores
 from node.base.sandbox.environments import ENVIRONMENT_VARIABLE, Interpreter
@@ -66,7 +67,9 @@ def simulate(
     outputs: PathLike | None = None,
     device: str = "auto",
     environment: PathLike = "",
+    accept: Sequence[str] = (),
     quiet: bool = False,
+    verbose: bool = False,
 ) -> Simulation:
     """Run a job's sites on this machine, one at a time, without daemons or a sandbox.
 
@@ -93,9 +96,12 @@ def simulate(
         outputs: Keep the files that the sites write, in a folder for each inside this one.
         device: auto, cpu, cuda or mps, as in a member's settings.
         environment: The folder of a virtual environment in which to run the sites. Default: this one.
+        accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
         quiet: Print nothing, unless a site reaches a breakpoint. `Simulation.warnings` still go to `warnings.warn`.
+        verbose: Also print the notes that are only details. `Simulation.notes` always has them.
 
     Raises:
+        FindingError: A finding would stop a member, and `accept` lacks it. `out` is then not written.
         SimulationError: The job or the data is invalid, or a site failed.
     """
     if in_job():
@@ -103,6 +109,8 @@ def simulate(
     _check(split_by, sites, skew, seed, device)
     if isinstance(arguments, str):
         raise SimulationError('`arguments` must be a list of words, such as ["--lr", "0.01"]')
+    with accepting(accept):
+        accepted = ACCEPTED.get()
     interpreter = _interpreter(environment)
     given = dict(_flattened(settings or {})) | ({} if rounds is None else {"rounds": rounds})
     threads = os.environ.get("OMP_NUM_THREADS", "")
@@ -126,6 +134,8 @@ def simulate(
         outputs=None if outputs is None else Path(outputs),
         device=device,
         threads=int(threads) if threads.isdecimal() and int(threads) else usable_cores(),
+        accept=accepted,
+        is_verbose=verbose,
     )
     with tempfile.TemporaryDirectory(prefix="lepton-", ignore_cleanup_errors=True) as scratch:
         Path(scratch, REQUEST_FILE).write_bytes(pickle.dumps(request))
@@ -138,7 +148,7 @@ def simulate(
         for warning in result.warnings:
             warnings.warn(warning, stacklevel=2)
         return result
-    if hidden:
+    if hidden and isinstance(result, SimulationError):
         result.add_note(hidden.rstrip())
     raise result
 

@@ -18,7 +18,8 @@ from node.api.simulation import console
 from node.api.simulation.request import REQUEST_FILE, RESULT_FILE, Request, SimulationError
 from node.api.simulation.result import Simulation
 from node.base.collector import permanent_imports
-from node.base.errors import EXPLAINED
+from node.base.errors import EXPLAINED, ExplainedError
+from node.base.findings.acceptance import FindingError, accepting, require_accepted
 from node.base.messages import Message
 
 
@@ -28,8 +29,12 @@ def main() -> None:
     _end_with_client(folder)
     console.attach(console.HOST)
     request = pickle.loads((folder / REQUEST_FILE).read_bytes())  # noqa: S301 - written by the client
+    result: Simulation | ExplainedError
     try:
-        result = _simulate(request)
+        with accepting(request.accept):
+            result = _simulate(request)
+    except FindingError as error:
+        result = error
     except EXPLAINED as error:
         result = SimulationError(str(error))
     (folder / RESULT_FILE).write_bytes(pickle.dumps(result))
@@ -61,11 +66,13 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         from node.api.simulation.sites import SimulatedSite
     from node.api.simulation.table_rows import exclusive_rows_warnings
 
-    report = Report()
+    report = Report(is_verbose=request.is_verbose)
     if request.job.suffix == ".safetensors":
         from node.api.simulation.evaluation import evaluate_model
 
-        return replace(evaluate_model(request, report.note), notes=tuple(report.notes))
+        evaluation = evaluate_model(request, report.note)
+        require_accepted(report.notes)
+        return replace(evaluation, notes=tuple(report.notes))
     job, data = read_job(request, report.note)
     if request.baselines and not job.spec.holds_out:
         raise SimulationError(f"--baselines needs scores, but the job has none; {job.validation_advice}")
@@ -81,6 +88,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
             stack.enter_context(site.worker)
         federation = Federation(job, sites, report.note, checks=job.spec.family.is_resident)
         asyncio.run(federation.prepare())
+        require_accepted(report.notes)
         report.start(job, federation.view, federation.shares)
         best, file = asyncio.run(federation.train(partial(report.round, selection.name)))
         for site in sites:
@@ -88,6 +96,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
                 report.note(Message(site.org, ": ", warning))
         for warning in exclusive_rows_warnings(site.worker.rows_file for site in sites):
             report.note(warning)
+        require_accepted(report.notes)
         # A site whose label is constant has no R², but has other metrics.
         scored = [site for site in sites if best.metrics.get(site.org)]
         naive = asyncio.run(compare_at_sites(file.read_bytes(), scored, federation.shares))

@@ -16,13 +16,14 @@ import pyarrow as pa
 from node.api.simulation.request import Request, SimulationError
 from node.app.authoring.drafts.placeholder_data import write_placeholder_data
 from node.base.limits import PARTICIPANTS_MAX
+from node.base.messages import Message, is_warning
 from node.base.parquet_folders import is_table_path, suffix_of_pieces
 from node.base.read_hints import describe_inapplicable, hints_for_copy
 from node.base.table_formats import table_stem, why_unreadable
 from node.base.types import is_org_id
 from node.learning.data.dealing import deal_table
 from node.learning.data.split import write_table
-from node.learning.data.table import read_table
+from node.learning.data.table import read_table, required_columns
 from node.learning.spec.columns import Survival
 from node.learning.spec.privacy import hints_for_job
 from node.learning.spec.recipe import Recipe
@@ -83,7 +84,12 @@ def sites_of(
             note("Without --data, all sites run the same code on the same data.")
     elif count or request.split_by:
         division = Division(request.split_by, count, read_as, request.skew, request.label, request.seed)
-        data = divide(division, data[0][1], Path(tempfile.mkdtemp()), recipe, note)
+        reading: list[str] = []
+        data = divide(division, data[0][1], Path(tempfile.mkdtemp()), recipe, note, reading.append)
+        # The sites read copies, which no longer show that a row was hidden, or that a part is missing.
+        for line in reading:
+            if is_warning(line) and _concerns(recipe, line):
+                note(line)
         read_as = hints_for_copy(read_as)
     if recipe is not None:
         read_as = hints_for_job(recipe, read_as)
@@ -121,14 +127,22 @@ def site_names(data: Sequence[tuple[str, Path]]) -> list[str]:
 
 
 def divide(
-    division: Division, path: Path, folder: Path, recipe: Recipe | None, note: Callable[[str], None]
+    division: Division,
+    path: Path,
+    folder: Path,
+    recipe: Recipe | None,
+    note: Callable[[str], None],
+    on_reading: Callable[[str], None] = lambda _note: None,
 ) -> list[tuple[str, Path]]:
-    """Write each site's rows to a file in `folder`. Returns the sites' names and files. Raises `ExplainedError`."""
+    """Write each site's rows to a file in `folder`. Returns the sites' names and files. Raises `ExplainedError`.
+
+    `on_reading` receives the notes of the table's reader.
+    """
     if advice := why_unreadable(str(path)):
         raise SimulationError(advice)
     if not is_table_path(path):
         raise SimulationError(f"cannot divide {path}, which is not a table; give --data once for each site")
-    table = read_table(path, division.read_as, recipe)
+    table = read_table(path, division.read_as, recipe, on_reading)
     if not len(table):
         raise SimulationError(f"{path} has no rows")
     if division.split_by:
@@ -154,6 +168,14 @@ def divide(
     for at, (_, part) in enumerate(parts):
         write_table(table.filter(pa.array(places == at)), part)
     return parts
+
+
+def _concerns(recipe: Recipe | None, note: str) -> bool:
+    """False for a note on a column that the job doesn't read."""
+    column = Message(note).fields.get("column")
+    if column is None or recipe is None or recipe.uses_load_data:
+        return True
+    return bool(match_names(required_columns(recipe, labelled=True), [column]))
 
 
 def _label_of(recipe: Recipe | None) -> str:

@@ -8,7 +8,8 @@ from node.api.simulation.result import RoundScores, SiteShare, shown, table
 from node.app.jobs.options import options_as_json
 from node.app.jobs.selection import why_stopped
 from node.app.text.units import counted
-from node.base.messages import Message, as_note, has_code
+from node.base.findings.acceptance import ACCEPTED, require_accepted, unaccepted
+from node.base.messages import Message, as_note, has_code, is_detail
 from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
 from node.engine.training.boosting_log import BoostingProgress
 from node.ledger.contracts.training import JobView
@@ -17,13 +18,15 @@ from node.ledger.contracts.training import JobView
 class Report:
     """Prints the scores and the notes, and keeps the notes for the result."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_verbose: bool) -> None:
+        self._is_verbose = is_verbose
         self.notes: list[str] = []
 
     def note(self, text: str) -> None:
-        """Print a warning."""
+        """Print a note, unless it is a detail, or the error that stops the simulation will quote it."""
         self.notes.append(text)
-        say(as_note(text))
+        if not unaccepted([text], ACCEPTED.get()) and (self._is_verbose or not is_detail(text)):
+            say(as_note(text))
 
     def start(self, job: Job, view: JobView, shares: Mapping[str, SiteShare]) -> None:
         """Print the sites, and what the job's protections do here."""
@@ -44,7 +47,8 @@ class Report:
             self.note("The noise is real and new in each run. No budget is charged, and the scores are not private.")
 
     def round(self, metric: str, scores: RoundScores) -> None:
-        """Print one round's line."""
+        """Print one round's line. Raises `FindingError` if a member would send no further update."""
+        require_accepted(self.notes)
         if scores.scores:
             title, values = f"{metric} {shown(scores.score)}", scores.scores
         else:

@@ -10,7 +10,7 @@ from node.base.errors import ExplainedError
 
 REQUEST_FILE: Final = "request.pickle"
 RESULT_FILE: Final = "result.pickle"
-"""Holds a `Simulation` or a `SimulationError`. Both files are in the simulation's private temporary folder."""
+"""Holds a `Simulation` or an error. Both files are in the simulation's private temporary folder."""
 
 
 class SimulationError(ExplainedError):
@@ -45,3 +45,5 @@ class Request:
     outputs: Path | None
     device: str
     threads: int
+    accept: frozenset[str]
+    is_verbose: bool

@@ -5,6 +5,7 @@ from typing import Any
 
 from node.app.jobs.progress import pooled_losses, round_count
 from node.app.jobs.selection import overall_score
+from node.base.messages import Message
 from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.cli.basics import console, print_table
 from node.cli.jobs.pooled_scores import membership_change, print_pooled
@@ -12,9 +13,10 @@ from node.learning.metrics.errors import standard_error, with_error
 from node.learning.spec.job import JobSpec
 
 _BARS = "▁▂▃▄▅▆▇█"
-DIFFERENT_SCORERS = (
-    "WARNING: these models were scored on different examples, because a member was absent or its score was undefined. "
-    "The selection may be wrong."
+DIFFERENT_SCORERS = Message.finding(
+    "examples-differ",
+    "these models were scored on different examples, because a member was absent or its score was undefined. "
+    "The selection may be wrong.",
 )
 CURVE_ROUNDS_MAX = 40
 """A longer curve would not fit on a line."""

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from node.app.text.member_lists import some_of
+from node.base.messages import Message
 from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.cli.basics import print_table, print_text
 from node.learning.spec.job import JobSpec
@@ -54,9 +55,14 @@ def _count_change(number: int, before: Mapping[str, int], now: Mapping[str, int]
     name = next((name for name in now if before.get(name, now[name]) != now[name]), None)
     if name is None:
         return ""
-    return (
-        f"WARNING: from round {number}, {name} is scored on {now[name]:,} examples instead of {before[name]:,}, "
-        "because it is undefined at a member for some models. Those scores may not be comparable."
+    return Message.finding(
+        "examples-differ",
+        "from round {round}, {metric} is scored on {now:,} examples instead of {before:,}, because it is undefined at "
+        "a member for some models. Those scores may not be comparable.",
+        round=number,
+        metric=name,
+        now=now[name],
+        before=before[name],
     )
 
 

@@ -15,7 +15,7 @@ from node.app.authoring.files.jobfile import JobFile
 from node.base.errors import ExplainedError
 from node.base.messages import is_warning
 from node.base.read_hints import code_hints
-from node.cli.basics import CommandError, Json, console, error_code, print_json, print_text, suggest
+from node.cli.basics import Accept, CommandError, Json, console, error_code, print_json, print_text, suggest
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.steps import propose_step
@@ -87,6 +87,7 @@ def simulate(
     read_as: ReadAs = None,
     device: Annotated[str, Option(help="auto, cpu, cuda or mps, as in a member's settings.")] = "auto",
     environment: EnvironmentOption = "",
+    accept: Accept = None,
     quiet: Annotated[bool, Option("--quiet", help="Print only the result and warnings.")] = False,
     json: Json = False,
 ) -> None:
@@ -133,7 +134,9 @@ def simulate(
                 outputs=outputs,
                 device=device,
                 environment=environment and _folder_of(context.obj.dir, environment),
+                accept=accept or (),
                 quiet=quiet or is_brief,
+                verbose=is_verbose(),
             )
     except SimulationError as error:
         for hidden_output in getattr(error, "__notes__", ()):

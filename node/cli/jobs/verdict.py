@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.app.text.units import counted
-from node.base.messages import reads_as_warning
+from node.base.messages import is_warning
 from node.base.ml.metrics import C_INDEX, format_metric
 from node.cli.jobs.steps import propose_step
 from node.learning.evaluation.reports import NaiveComparison
@@ -28,7 +28,7 @@ def verdict_lines(file: Path, data: Path, spec: JobSpec, trial: "Trial", environ
         lines.append(_score(spec, trial))
     if trial.outside:
         return [*lines, why_unapprovable(trial), "Correct the data or the job file, and test it again."]
-    if warnings := sum(map(reads_as_warning, trial.notes)):
+    if warnings := sum(map(is_warning, trial.notes)):
         lines.append(f"Read the {counted(warnings, 'warning')} below before you go on.")
     return [*lines, propose_step(file, environment)]
 

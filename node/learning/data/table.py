@@ -3,7 +3,7 @@
 `parsing` converts the cells. This module runs in the worker and in commands, never in the daemon.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -290,10 +290,15 @@ def _label_source(recipe: Recipe) -> str:
     return f"the label {recipe.label_name}"
 
 
-def read_table(path: Path, read_as: Sequence[str] = (), recipe: Recipe | None = None) -> pa.Table:
+def read_table(
+    path: Path,
+    read_as: Sequence[str] = (),
+    recipe: Recipe | None = None,
+    note: Callable[[str], None] = lambda _note: None,
+) -> pa.Table:
     """Read all columns of a file without converting text cells. Raises `LearnerError`.
 
-    Columns with value labels have the labels or the codes, whichever `recipe` expects.
+    Columns with value labels have the labels or the codes, whichever `recipe` expects. `note` gets the reader's notes.
     """
     texts, missing, names, numbers = {}, {}, [], []
     if recipe is not None and not recipe.uses_load_data:
@@ -302,6 +307,8 @@ def read_table(path: Path, read_as: Sequence[str] = (), recipe: Recipe | None = 
         numbers = _number_columns(recipe, names)
     opened = _open(path, read_as, texts=texts, missing=missing, numbers=numbers)
     _require_usable(opened, names)
+    for line in opened.notes:
+        note(line)
     return joined(checked_batches(path, opened.batches))[0]
 
 

@@ -7,9 +7,10 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
+from node.base.messages import Message, is_warning
 from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LOCAL_BYTES_MAX
-from node.base.sandbox.framing import FrameError
+from node.base.sandbox.framing import FrameError, encode_header
 from node.learning.spec.settings import PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.worker.messages import (
@@ -114,3 +115,16 @@ def test_figures_come_as_they_were_computed(found):
     header = json.dumps({"kind": "done", "parts": [], "metrics": asdict(found)}).encode()
 
     assert read_reply(header, 0, EvaluateReply).metrics.evaluation == found
+
+
+def test_a_worker_can_claim_only_declared_warnings_and_their_own_acceptance():
+    found = Message.finding("model-unchanged", "add {accept}", accept=Message.remedy("accept", "model-unchanged"))
+    foreign = Message.finding("model-unchanged", "add {accept}", accept=Message.remedy("accept", "seed-replaced"))
+    invented = Message("trust me", kind="warning", name="invented")
+    header = encode_header({"kind": "done", "parts": [0], "loss": None, "warnings": [found, foreign, invented]})
+
+    warnings = read_reply(header, 0, TrainReply).warnings
+
+    assert warnings == (found, foreign, invented)
+    assert [is_warning(warning) for warning in warnings] == [True, True, False]
+    assert [[remedy.value for remedy in warning.remedies] for warning in warnings] == [["model-unchanged"], [], []]
