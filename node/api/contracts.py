@@ -14,6 +14,7 @@ from node.app.folder.settings import Folder
 from node.app.text.timestamps import iso
 from node.app.text.units import counted
 from node.base.codec import encode
+from node.base.findings.acceptance import accepting
 from node.base.names import is_org_id
 from node.base.types import ZERO_DIGEST, Height
 from node.edge.rpc import Outcome, topics
@@ -115,18 +116,27 @@ class Contracts:
             "notes": [*examined.notes],
         }
 
-    async def deploy(self, file: Path | str, *, future_members: Sequence[str] = ()) -> Outcome:
-        """Publish a contract, which decides requests from the next block on. The arguments are those of `check`.
+    async def deploy(
+        self, file: Path | str, *, future_members: Sequence[str] = (), accept: Sequence[str] = ()
+    ) -> Outcome:
+        """Publish a contract, which decides requests from the next block on. The arguments are those of `upgrade`.
 
         Raises:
             InvalidContract: A condition is invalid, or has a literal that its variable cannot have.
             FailedCases: An example case fails.
+            FindingError: A rule never decides, because an earlier one matches first.
         """
         examined = await run_in_thread(lambda: self._examine(Path(file), future_members))
-        return await self._publish(examined, "deploy", Deploy(examined.tested.file.rules), "the next block")
+        with accepting(accept):
+            return await self._publish(examined, "deploy", Deploy(examined.tested.file.rules), "the next block")
 
     async def upgrade(
-        self, file: Path | str, *, from_height: int | None = None, future_members: Sequence[str] = ()
+        self,
+        file: Path | str,
+        *,
+        from_height: int | None = None,
+        future_members: Sequence[str] = (),
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Publish a new version of a contract, which replaces any scheduled one. Raises the same errors as `deploy`.
 
@@ -134,11 +144,13 @@ class Contracts:
             file: The TOML contract file.
             from_height: The height at which the version takes effect. Defaults to the next block.
             future_members: Names that the rules may use although no such member has joined yet.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
         """
         when = "the next block" if from_height is None else f"height {from_height:,}"
         examined = await run_in_thread(lambda: self._examine(Path(file), future_members))
         call = Upgrade(examined.tested.file.rules, Height(from_height or 0))
-        return await self._publish(examined, "upgrade", call, when)
+        with accepting(accept):
+            return await self._publish(examined, "upgrade", call, when)
 
     async def get(self, contract: str, *, version: int | None = None) -> dict[str, Any]:
         """Return a contract with its recent versions, or only `version`. Raises `DaemonRefused` if it is unknown."""

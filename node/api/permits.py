@@ -16,7 +16,7 @@ from node.api.oversight.permit_text import details_of, one_line, summary_of
 from node.api.oversight.stopping import Stopping
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.requests import BARS_AUTOMATIC
-from node.api.resources import sandbox_warnings
+from node.api.resources import require_sandbox
 from node.api.reviews.grant import exception_warnings
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.permit_status import permit_status
@@ -34,6 +34,7 @@ from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
+from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy, Kind, Name, Permit
@@ -185,7 +186,9 @@ class Permits:
                 return replace(outcome, notes=(*outcome.notes, _STILL_SHOWN))
         return outcome
 
-    async def confirm(self, permit: str, *, outside_agreement: bool = False, comment: str = "") -> Outcome:
+    async def confirm(
+        self, permit: str, *, outside_agreement: bool = False, comment: str = "", accept: Sequence[str] = ()
+    ) -> Outcome:
         """Accept a member's new keys, or consent that only the ledger shows, after confirmation.
 
         It also lifts the stop of a member, or a bar on automatic grants. With `[approvals] people = 2`, it takes effect
@@ -194,16 +197,17 @@ class Permits:
         A grant without an agreement needs `outside_agreement` if you have signed one on its data set with its
         recipient. That also keeps such a grant that is already in force, so that the inbox no longer lists it.
 
+        An offer on a machine without a sandbox needs `offer-without-sandbox` in `accept`. See docs/findings.md.
+
         Raises:
             InvalidArgument: It doesn't wait for confirmation, or is a job or study, which must be approved again.
         """
         prepared = await run_in_thread(lambda: self._prepare(permit, outside_agreement=outside_agreement))
         _require_role(prepared.permit.name)
-        if prepared.permit.name.kind is Kind.OFFER:
-            for warning in await sandbox_warnings(self._session):
-                self._session.say(warning)
-        self._session.confirm(prepared.question)
-        with commenting(comment):
+        with accepting(accept), commenting(comment):
+            if prepared.permit.name.kind is Kind.OFFER:
+                await require_sandbox(self._session)
+            self._session.confirm(prepared.question)
             return await run_in_thread(lambda: prepared.store(self._folder, self._session.settings.approvals.people))
 
     @contextmanager

@@ -2,8 +2,8 @@
 
 import asyncio
 import tomllib
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -19,6 +19,7 @@ from node.app.text.units import duration_ms, rate_mbit_s, size_mb
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import describe_errors
 from node.base.file_limits import OversizedError
+from node.base.findings.acceptance import accepting, require_accepted
 from node.base.messages import Message
 from node.edge.rpc import OperatorError, Outcome, topics
 from node.edge.rpc.calls import Calls
@@ -155,10 +156,11 @@ class Resources:
             "accounts": lending["accounts"],
         }
 
-    async def offer(self, file: Path | str | None, *, bandwidth: str = "") -> Outcome:
+    async def offer(self, file: Path | str | None, *, bandwidth: str = "", accept: Sequence[str] = ()) -> Outcome:
         """Replace this member's offer with a TOML file's, or withdraw it with None. Raises `InvalidArgument`.
 
-        `bandwidth`, such as `100 Mbit/s`, overrides the file's. The outcome's `notes` warn if there is no sandbox.
+        `bandwidth`, such as `100 Mbit/s`, overrides the file's. If the daemon has no sandbox, `accept` must
+        have `offer-without-sandbox`. See docs/findings.md.
         """
         terms = OfferTerms(EMPTY_OFFER) if file is None else _read_offer(Path(file), bandwidth)
         if terms.bandwidth != Bandwidth():
@@ -167,10 +169,10 @@ class Resources:
             raise InvalidArgument(
                 f"`per_member` needs protocol version {HEARTBEATS_SINCE}; to adopt it, run: lepton network upgrade"
             )
-        outcome = await self._session.submit("resources", *terms.call())
-        if not terms.offer.total.cpu:
-            return outcome
-        return replace(outcome, notes=(*outcome.notes, *await sandbox_warnings(self._session)))
+        with accepting(accept):
+            if terms.offer.total.cpu:
+                await require_sandbox(self._session)
+            return await self._session.submit("resources", *terms.call())
 
     async def lease(
         self,
@@ -272,21 +274,21 @@ class Resources:
         raise InvalidArgument(f"no member can grant this lease now:{_reasons(why_not)}{advice}")
 
 
-async def sandbox_warnings(session: Session) -> list[str]:
-    """What a lender must know if its daemon has no sandbox."""
+async def require_sandbox(session: Session) -> None:
+    """Raise `FindingError` if the daemon has no sandbox, unless the lender accepts that."""
     failure = None
     with suppress(OperatorError):
         failure = await session.client.sandbox_failure()
     if failure is None:
-        return []
-    warning = Message.finding(
+        return
+    finding = Message.finding(
         "offer-without-sandbox",
-        "this machine has no sandbox ({reason}), so built-in tasks parse other members' files in a process that can "
-        "read your keys. To prevent that, {fix}, or run: {lepton resource offer} --end",
+        "this machine has no sandbox ({reason}), so built-in tasks would parse other members' files in a process "
+        "that can read your keys. To prevent that, {fix}",
         reason=failure["reason"],
         fix=failure["fix"],
     )
-    return [warning]
+    require_accepted([finding])
 
 
 def _reasons(why_not: dict[str, str | None]) -> str:

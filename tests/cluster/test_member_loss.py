@@ -196,7 +196,7 @@ def test_with_a_fourth_member_without_data_a_member_that_lost_its_keys_keeps_its
         for org in owners:
             rows = site.folder(org) / "rows.csv"
             rows.write_text("age,ill\n" + "".join(f"{20 + at % 60},{int(at % 60 > 30)}\n" for at in range(300)))
-            net.run(org, "job", "approve", id_, "--data", rows)
+            net.run(org, "job", "approve", id_, "--yes", "--data", rows)
         # From here on, every block needs north's vote.
         net.until(lambda all_: not all_["north"]["silent_because"], "north to vote")
         site.kill("witness")

@@ -170,7 +170,7 @@ def test_a_query_runs_during_training_and_then_validates_the_model(net, tools):
     (net.root / "job.json").write_text(json.dumps(JOB))
     job = net.publish("east", "job", "propose", net.root / "job.json")
     for org in ROWS:
-        net.publish(org, "job", "approve", job, "--data", net.root / f"{org}.csv")
+        net.publish(org, "job", "approve", job, "--yes", "--data", net.root / f"{org}.csv")
 
     with lepton.connect(net.site.folder("east")) as member:
         tools.wait_for(lambda: member.jobs.get(job)["training_round"] >= 2, "training")

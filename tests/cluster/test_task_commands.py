@@ -21,7 +21,7 @@ def combine(results, config):
 """
 
 
-def test_shared_files_are_announced_and_failures_give_an_exit_code(tmp_path, tools, monkeypatch):
+def test_shared_files_are_announced_and_failures_give_an_exit_code(tmp_path, tools):
     site = tools.Site(tmp_path, ["ada", "bob"])
     site.found("tasks")
     for org in ("ada", "bob"):
@@ -40,20 +40,19 @@ def test_shared_files_are_announced_and_failures_give_an_exit_code(tmp_path, too
 
     try:
         asyncio.run(site.start())
-        command("resource", "offer", tmp_path / "offer.toml", org="bob")
+        command("resource", "offer", "--accept=offer-without-sandbox", tmp_path / "offer.toml", org="bob")
         tools.wait_for(lambda: "bob" in command("resource", "list").stdout, "bob's offer")
-        with monkeypatch.context() as terminal:
-            terminal.setattr("node.cli.compute.task._is_interactive", lambda: True)
-            declined = run([2], answer="n\n")
-            untouched = command("task", "list", "--json").stdout, list(site.folder("ada").glob("tasks/inputs/*"))
-            agreed, unasked = run([2], answer="y\n"), run([2], "--yes")
-        partial, uncombined = run('[4, "bad"]', "--json"), run([0])
+        declined, unanswered = run([2], answer="n\n"), run([2])
+        untouched = command("task", "list", "--json").stdout, list(site.folder("ada").glob("tasks/inputs/*"))
+        agreed, unasked = run([2], answer="y\n"), run([2], "--yes")
+        partial, uncombined = run('[4, "bad"]', "--json", "--yes"), run([0], "--yes")
         result = json.loads(partial.stdout)
         shown, listed = command("task", "show", result["task"]).stdout, command("task", "list").stdout
     finally:
         site.stop()
 
-    assert (declined.exit_code, json.loads(untouched[0]), untouched[1]) == (1, [], [])
+    assert (declined.exit_code, unanswered.exit_code) == (1, 1)
+    assert (json.loads(untouched[0]), untouched[1]) == ([], [])
     assert [(one.exit_code, "Share these files?" in one.stdout) for one in (agreed, unasked)] == [(0, True), (0, False)]
     for one in (declined, unasked, partial):
         assert "any member that takes items (lending to you now: bob)" in one.stderr

@@ -49,7 +49,7 @@ def test_tasks_survive_a_killed_and_a_paused_runner_and_statistics_move_no_rows(
 
     def run_with_fault(runner, fault):
         """Run the task, and apply the fault once the runner has taken an item. Returns the task's result."""
-        task = typed(site.folder(owner), "task", "run", multiply, "--detach").split()[-1]
+        task = typed(site.folder(owner), "task", "run", "--yes", multiply, "--detach").split()[-1]
 
         def has_taken():
             shown = json.loads(typed(site.folder(owner), "task", "show", task, "--json"))
@@ -62,10 +62,10 @@ def test_tasks_survive_a_killed_and_a_paused_runner_and_statistics_move_no_rows(
     try:
         asyncio.run(site.start())
         # Before there are offers, so that only one member imports torch.
-        searched = json.loads(typed(site.folder(owner), "task", "run", search, "--json"))
+        searched = json.loads(typed(site.folder(owner), "task", "run", "--yes", search, "--json"))
         for org in (killed, paused, last):
             typed(site.folder(org), "program", "allow", tmp_path / "multiply.py")
-            typed(site.folder(org), "resource", "offer", offer)
+            typed(site.folder(org), "resource", "offer", "--accept=offer-without-sandbox", offer)
 
         # One after the other, since the ledger needs three of four members.
         after_kill = run_with_fault(killed, site.kill)
@@ -82,9 +82,9 @@ def test_tasks_survive_a_killed_and_a_paused_runner_and_statistics_move_no_rows(
                 typed(site.folder(share.org), "data", "authorize", "patients", "--to", owner, "--yes")
         # An authorization returns once its own member has the block, which the task's owner may still lack.
         asyncio.run(site.same_head())
-        counted = json.loads(typed(site.folder(owner), "task", "run", statistics, "--json"))
+        counted = json.loads(typed(site.folder(owner), "task", "run", "--yes", statistics, "--json"))
         multiply.write_text(multiply.read_text().replace(f"split = {ITEMS}", "split = []"))
-        empty = json.loads(typed(site.folder(owner), "task", "run", multiply, "--json"))
+        empty = json.loads(typed(site.folder(owner), "task", "run", "--yes", multiply, "--json"))
         lease = json.loads(typed(site.folder(owner), "resource", "lease", "--cpu", 1, "--for", "2h", "--json"))
         offers = json.loads(typed(site.folder(owner), "resource", "list", "--json"))["offers"]
         shown = json.loads(typed(site.folder(owner), "task", "show", after_kill["task"], "--json"))

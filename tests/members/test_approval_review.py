@@ -71,8 +71,7 @@ async def test_every_client_shows_the_same_review_with_both_purposes(tmp_path, m
             await command(
                 "--remote", url, "study", "approve", study, "--dataset", "patients@1", "--yes", LEPTON_TOKEN=token
             ),
-            # A script needs neither a terminal nor --yes.
-            await command("--remote", url, "job", "approve", job, "--dataset", "patients", LEPTON_TOKEN=token),
+            await command("--remote", url, "job", "approve", job, "--yes", "--dataset", "patients", LEPTON_TOKEN=token),
         ]
         for output, review in zip(printed, reviews[here], strict=True):
             assert all(f"{label} {text}" in words_of(output) for label, text in review.summary)

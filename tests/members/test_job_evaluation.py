@@ -96,7 +96,9 @@ async def test_a_model_is_scored_at_members_that_did_not_train_it(tmp_path):
         alone = (await proposer.jobs.evaluate(trained, ["m4"])).id
         pooled = (await proposer.jobs.evaluate(trained, ["m2", "m3", "m4"], metrics=["accuracy", "auc"])).id
         await cluster.until_height(cluster["m1"].height)
-        approval = await command("--dir", cluster["m4"].folder.root, "job", "approve", alone, "--data", "rows.csv")
+        approval = await command(
+            "--dir", cluster["m4"].folder.root, "job", "approve", alone, "--yes", "--data", "rows.csv"
+        )
         for org in ("m2", "m3", "m4"):
             await clients[org].jobs.approve(pooled, "rows.csv")
         single, several = await ended(proposer, alone), await ended(proposer, pooled)

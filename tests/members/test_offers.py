@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 
-from node.api import InvalidArgument
+from node.api import FindingError, InvalidArgument
 from node.app.consent.entries.offers import offer_versions
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
@@ -119,14 +119,20 @@ async def test_withdrawal_keeps_leases_and_a_stop_releases_them(offer_file):
         assert await states_of(west) == ["stopped"]
 
 
-async def test_offer_warns_without_a_sandbox(offer_file, monkeypatch):
-    async with network() as (_, _, west):
+async def test_offer_without_a_sandbox_needs_an_acceptance_but_its_end_does_not(offer_file, monkeypatch):
+    async with network() as (cluster, _, west):
         monkeypatch.setenv("PATH", "")
 
-        (note,) = (await west.resources.offer(offer_file)).notes
+        with pytest.raises(FindingError, match=r"(?s)has no sandbox.*--accept offer-without-sandbox"):
+            await west.resources.offer(offer_file)
+        assert await west.permits.list() == []
 
-        assert "has no sandbox" in note
-        assert (await west.resources.offer(None)).notes == ()
+        await cluster.until_height((await west.resources.offer(offer_file, accept=["offer-without-sandbox"])).height)
+        (permit,) = await west.permits.list()
+
+        assert resources.offer(book_of(cluster), "west") is not None
+        assert (await west.permits.show(permit["id"]))["terms"]["accepted"] == "offer-without-sandbox"
+        assert (await west.resources.offer(None)).accepted
 
 
 @pytest.mark.parametrize(

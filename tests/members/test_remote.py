@@ -209,7 +209,7 @@ async def test_a_table_job_is_drafted_trained_and_used_from_the_command_line(lap
         await command("job", "new", write_table("sample.csv"), "--label", "disease", "--model", "trees")
         await command("job", "check", "job.toml", "--data", "sample.csv", "--rounds", 2)
         job = re.search(r"Proposed job (\w+)", await command("job", "propose", "job.toml", "--rounds", 2))[1]
-        await command("job", "approve", job, "--dataset", "patients", **approver)
+        await command("job", "approve", job, "--yes", "--dataset", "patients", **approver)
         assert f"lepton model download {job}" in await command("job", "watch", job)
         for words in (("job", "list"), ("job", "show", job), ("model", "list"), ("model", "list", job)):
             assert job in await command(*words)

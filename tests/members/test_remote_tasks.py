@@ -115,10 +115,10 @@ async def test_small_client_runs_a_task_after_its_approval_and_downloads_the_fil
         monkeypatch.setenv("LEPTON_REMOTE", net.login.address)
         monkeypatch.setenv("LEPTON_TOKEN", token_of(m1, "ana", "analyst"))
 
-        refusal = await small.lepton("task", "run", "task.toml", fails=True)
+        refusal = await small.lepton("task", "run", "--yes", "task.toml", fails=True)
         id_ = re.search(r"task approve (\w+)", refusal)[1]
         shown = await small.lepton("task", "approve", id_, "--yes", LEPTON_TOKEN=token_of(m1, "bo", "approver"))
-        printed = await small.lepton("task", "run", "task.toml")
+        printed = await small.lepton("task", "run", "--yes", "task.toml")
         await small.lepton("task", "download", re.search(r"task download (\w+)", printed)[1], "--out", "all.zip")
 
     assert "def combine" in shown

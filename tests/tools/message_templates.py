@@ -18,6 +18,7 @@ class Template(NamedTuple):
     code: str
     text: str
     arguments: set[str | None]
+    constructor: str
 
 
 @cache
@@ -33,7 +34,8 @@ def templates():
                 if isinstance(text, ast.Constant):
                     code = _code_of(codes[0]) if codes else ""
                     arguments = {keyword.arg for keyword in call.keywords}
-                    found.append(Template(path.relative_to(SOURCE).as_posix(), code, text.value, arguments))
+                    file = path.relative_to(SOURCE).as_posix()
+                    found.append(Template(file, code, text.value, arguments, ast.unparse(call.func)))
     return found
 
 

@@ -106,7 +106,7 @@ def prepare(reach: Reach, permit: Permit, entries: tuple[Entry, ...], claims: Se
         keys = dict(term_rows(pinned))
         rows.append(("last accepted", f"organisation key {keys['organisation key']}, sequence {keys['sequence']}"))
     if (stop := stop_of(journal, permit.name)) is not None:
-        rows.append(("WARNING", f"This undoes the stop of {iso(stop.time_ms)} ({one_line(stop.reason)})."))
+        rows.append(("earlier stop", f"This undoes the stop of {iso(stop.time_ms)} ({one_line(stop.reason)})."))
     if any(isinstance(entry, Release) and OutsideSlot.parse(entry.slot) for entry in entries):
         rows.append(("exception", OUTSIDE_AGREEMENT))
     notes = tuple(edited(note, one_line) for note in consequences(journal, permit, claims))

@@ -1,6 +1,7 @@
 """Tasks, offers and leases on a server. A task's program and files are read on this machine, and uploaded."""
 
 import tomllib
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -16,6 +17,7 @@ from node.app.tasks.file_lists import expand
 from node.base.atomic_files import atomic_write
 from node.base.config_files import parse_toml, read_config_text
 from node.base.file_limits import TASK_BYTES_MAX, OversizedError
+from node.base.findings.acceptance import accepting
 from node.base.sandbox.bundle import read_program
 from node.edge.rpc import Outcome
 
@@ -64,9 +66,10 @@ class RemoteResources(Resources):
 
     _session: RemoteSession
 
-    async def offer(self, file: Path | str | None, *, bandwidth: str = "") -> Outcome:
+    async def offer(self, file: Path | str | None, *, bandwidth: str = "", accept: Sequence[str] = ()) -> Outcome:
         text = None if file is None else await run_in_thread(lambda: _read_text(Path(file)))
-        outcome: Outcome = await self._session.call("resources.offer", text=text, bandwidth=bandwidth)
+        with accepting(accept):
+            outcome: Outcome = await self._session.call("resources.offer", text=text, bandwidth=bandwidth)
         return outcome
 
 

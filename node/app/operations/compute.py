@@ -4,7 +4,7 @@ from typing import Annotated, Final
 
 from pydantic import Field
 
-from node.app.operations.arguments import UPLOADS_MAX, Id, Number, Text, Upload
+from node.app.operations.arguments import UPLOADS_MAX, Accept, Id, Number, Text, Upload
 from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Rule
 from node.app.operations.row import Form, Method, Operation, Read
 
@@ -121,7 +121,7 @@ ROWS: Final = (
             "Replace this member's offer.",
             "Outcome",
             {"text": Annotated[Text | None, Field(description="The text of an offer file, or null to withdraw.")]},
-            {"bandwidth": Text},
+            {"bandwidth": Text, "accept": Accept},
         ),
         commands=("resource offer",),
     ),

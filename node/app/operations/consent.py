@@ -70,7 +70,7 @@ ROWS: Final = (
             "Accept new keys, or consent that only the ledger shows.",
             "Outcome",
             {"permit": Id},
-            {"outside_agreement": bool, "comment": Text},
+            {"outside_agreement": bool, "comment": Text, "accept": Accept},
         ),
         has_form=True,
         commands=("permit confirm",),

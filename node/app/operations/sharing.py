@@ -4,7 +4,7 @@ from typing import Annotated, Any, Final
 
 from pydantic import Field
 
-from node.app.operations.arguments import FormFile, Id, Number, Text, Texts
+from node.app.operations.arguments import Accept, FormFile, Id, Number, Text, Texts
 from node.app.operations.roles import ADMIN, APPROVER, EVERYONE
 from node.app.operations.row import Form, Method, Operation, Read, on_client
 
@@ -218,7 +218,7 @@ _CONTRACTS: Final = (
             "Publish a contract, which then decides requests without a person.",
             "Outcome",
             _CONTRACT_FILE,
-            _FUTURE_MEMBERS,
+            {**_FUTURE_MEMBERS, "accept": Accept},
         ),
         has_form=True,
         is_two_person=True,
@@ -232,7 +232,7 @@ _CONTRACTS: Final = (
             "Publish a new version of a contract.",
             "Outcome",
             _CONTRACT_FILE,
-            {**_FUTURE_MEMBERS, "from_height": Number | None},
+            {**_FUTURE_MEMBERS, "from_height": Number | None, "accept": Accept},
         ),
         has_form=True,
         is_two_person=True,

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.base.findings import jobs, models, programs, scripts, sharing, studies, tables
+from node.base.findings import ending, jobs, models, programs, scripts, sharing, studies, tables
 
 TOPICS: Final = {
     "Tables and data sets": tables.DECLARED,
@@ -11,6 +11,7 @@ TOPICS: Final = {
     "Scripts: training": scripts.DECLARED,
     "Models, forecasts and predictions": models.DECLARED,
     "Studies": studies.DECLARED,
-    "Sharing, opt-outs, linkages and lending": sharing.DECLARED,
+    "Sharing, linkages and lending": sharing.DECLARED,
+    "What remains after a stop, an opt-out or a deletion": ending.DECLARED,
 }
 DECLARATIONS: Final = {declaration.code: declaration for declared in TOPICS.values() for declaration in declared}

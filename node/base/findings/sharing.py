@@ -1,57 +1,107 @@
-"""The findings about sharing, opt-outs, linkages and lending."""
+"""The findings about sharing, linkages and lending."""
 
 from typing import Final
 
 from node.base.findings.declaration import Declaration, Outcome
 
 DECLARED: Final = (
-    Declaration("copies-expose-excluded", Outcome.INFORMS, "TODO"),
-    Declaration("data-set-paused", Outcome.INFORMS, "TODO"),
-    Declaration("derived-from-copy", Outcome.INFORMS, "TODO"),
-    Declaration("derived-use-remains", Outcome.INFORMS, "TODO"),
-    Declaration("derived-version-remains", Outcome.INFORMS, "TODO"),
-    Declaration("exclusion-pending", Outcome.INFORMS, "TODO"),
-    Declaration("exported-file-remains", Outcome.INFORMS, "TODO"),
-    Declaration("fetched-data-remains", Outcome.INFORMS, "TODO"),
-    Declaration("grant-exceeds-agreements", Outcome.INFORMS, "TODO"),
-    Declaration("grant-outside-agreement", Outcome.INFORMS, "TODO"),
-    Declaration("id-may-have-changed", Outcome.INFORMS, "TODO"),
-    Declaration("ids-elsewhere", Outcome.INFORMS, "TODO"),
-    Declaration("ids-excluded-elsewhere", Outcome.INFORMS, "TODO"),
-    Declaration("ids-in-source", Outcome.INFORMS, "TODO"),
-    Declaration("ids-missing", Outcome.INFORMS, "TODO"),
-    Declaration("ids-resemble-excluded", Outcome.INFORMS, "TODO"),
-    Declaration("ids-respelled", Outcome.INFORMS, "TODO"),
-    Declaration("ids-share-record", Outcome.INFORMS, "TODO"),
-    Declaration("ids-unchecked", Outcome.INFORMS, "TODO"),
-    Declaration("ids-unmatched", Outcome.INFORMS, "TODO"),
-    Declaration("job-has-copy", Outcome.INFORMS, "TODO"),
-    Declaration("keyed-grant-revoked", Outcome.INFORMS, "TODO"),
-    Declaration("linkage-adds-version", Outcome.INFORMS, "TODO"),
-    Declaration("linkage-differencing", Outcome.INFORMS, "TODO"),
-    Declaration("linkage-grant-shares-rows", Outcome.INFORMS, "TODO"),
-    Declaration("linkage-merged-ids", Outcome.INFORMS, "TODO"),
-    Declaration("linkage-minority-shapes", Outcome.INFORMS, "TODO"),
-    Declaration("linkage-no-columns", Outcome.INFORMS, "TODO"),
-    Declaration("no-id-matches", Outcome.INFORMS, "TODO"),
-    Declaration("nothing-to-withdraw", Outcome.INFORMS, "TODO"),
-    Declaration("offer-without-sandbox", Outcome.INFORMS, "TODO"),
-    Declaration("outside-agreement", Outcome.INFORMS, "TODO"),
-    Declaration("outsiders-benefit", Outcome.INFORMS, "TODO"),
-    Declaration("purge-awaits-clock", Outcome.INFORMS, "TODO"),
-    Declaration("purge-failed", Outcome.INFORMS, "TODO"),
-    Declaration("purpose-differs", Outcome.INFORMS, "TODO"),
-    Declaration("refounding-risk", Outcome.INFORMS, "TODO"),
-    Declaration("replica-holder-gone", Outcome.INFORMS, "TODO"),
-    Declaration("replicas-still-served", Outcome.INFORMS, "TODO"),
-    Declaration("request-outside-agreement", Outcome.INFORMS, "TODO"),
-    Declaration("rows-remain", Outcome.INFORMS, "TODO"),
-    Declaration("ruled-versions-remain", Outcome.INFORMS, "TODO"),
-    Declaration("source-purpose-differs", Outcome.INFORMS, "TODO"),
-    Declaration("source-unsearched", Outcome.INFORMS, "TODO"),
-    Declaration("task-has-copy", Outcome.INFORMS, "TODO"),
-    Declaration("version-not-replaced", Outcome.INFORMS, "TODO"),
-    Declaration("version-paused", Outcome.INFORMS, "TODO"),
-    Declaration("version-unregistered", Outcome.INFORMS, "TODO"),
-    Declaration("versions-remain", Outcome.INFORMS, "TODO"),
+    Declaration(
+        "offer-without-sandbox",
+        Outcome.STOPS,
+        "The machine has no sandbox, so built-in tasks would parse other members' files in a process that can read "
+        "your keys. Install bubblewrap.",
+    ),
+    Declaration(
+        "outsiders-benefit",
+        Outcome.STOPS,
+        "A member that is not a party to a data set's agreement would benefit from it, and the agreement is too old "
+        "to name its beneficiaries. Ask the data's owner.",
+        subject="data",
+    ),
+    Declaration(
+        "rule-never-decides",
+        Outcome.STOPS,
+        "An earlier rule of a contract matches every request that a later one matches. Reorder the rules.",
+    ),
+    Declaration(
+        "ids-excluded-elsewhere",
+        Outcome.STOPS,
+        "New data has ids that another data set excludes. If they are the same persons, remove their rows.",
+        subject="column",
+    ),
+    Declaration(
+        "rule-matches-nothing", Outcome.INFORMS, "A rule names a label or a purpose that none of its data sets has yet."
+    ),
+    Declaration(
+        "grant-gains-versions",
+        Outcome.INFORMS,
+        "A new version of a contract would extend an existing grant to further versions of a data set.",
+    ),
+    Declaration(
+        "task-results-unverified",
+        Outcome.INFORMS,
+        "A lender's results for a task were rejected, or could not be verified.",
+    ),
+    Declaration("trail-incomplete", Outcome.INFORMS, "The audit trail is damaged, or does not cover a period."),
+    Declaration(
+        "purpose-differs",
+        Outcome.INFORMS,
+        "A data set is registered for another purpose than that of the job or study.",
+    ),
+    Declaration(
+        "source-purpose-differs",
+        Outcome.INFORMS,
+        "A data set has rows of a source that is registered for another purpose.",
+    ),
+    Declaration(
+        "outside-agreement", Outcome.INFORMS, "You chose to give access outside your agreements with the recipient."
+    ),
+    Declaration(
+        "request-outside-agreement",
+        Outcome.INFORMS,
+        "No agreement covers a request, so only a person at the owner can grant it.",
+    ),
+    Declaration(
+        "grant-exceeds-agreements",
+        Outcome.INFORMS,
+        "An existing grant is not limited by the agreement that you have signed with its recipient. End it, or "
+        "confirm it.",
+    ),
+    Declaration(
+        "linkage-adds-version",
+        Outcome.INFORMS,
+        "A repeated linkage adds a version to its earlier result, which that result's agreements and grants may cover.",
+    ),
+    Declaration(
+        "linkage-differencing",
+        Outcome.INFORMS,
+        "Comparing a data set before and after deduplication reveals the removed rows.",
+    ),
+    Declaration(
+        "linkage-grant-shares-rows",
+        Outcome.INFORMS,
+        "A partner that is granted a linkage's result knows whose rows it gets.",
+    ),
+    Declaration(
+        "linkage-merged-ids",
+        Outcome.INFORMS,
+        "A loose id merges distinct values. If those are different persons, link the column as text.",
+    ),
+    Declaration(
+        "linkage-minority-shapes", Outcome.INFORMS, "Some ids have an unusual shape, and may not match the partner's."
+    ),
+    Declaration("linkage-no-columns", Outcome.INFORMS, "A linkage keeps no columns, so its result has only keys."),
+    Declaration(
+        "refounding-risk",
+        Outcome.INFORMS,
+        "You passed `--accept-fork`, so a second successor of the network cannot be ruled out.",
+    ),
+    Declaration(
+        "purge-awaits-clock",
+        Outcome.INFORMS,
+        "Files are due for deletion by this machine's clock, but not by the ledger's time.",
+    ),
+    Declaration(
+        "purge-failed", Outcome.INFORMS, "Files that are due for deletion cannot be deleted. The daemon's log says why."
+    ),
 )

@@ -7,7 +7,7 @@ import typer
 
 from node.api.shapes import Amount, Lease, Offer
 from node.app.text.units import format_amount, format_duration, format_mb
-from node.cli.basics import CommandError, Json, console, print_json, print_table, suggest
+from node.cli.basics import Accept, CommandError, Json, console, print_json, print_table, suggest
 from node.cli.common import call_member, publish
 from node.cli.compute.top import top
 
@@ -32,6 +32,7 @@ def offer(
     bandwidth: Annotated[
         str, typer.Option(help="The limit for other members' inputs, results and replicas, such as 100Mbit.")
     ] = "",
+    accept: Accept = None,
     json: Json = False,
 ) -> None:
     """Offer compute and storage to other members.
@@ -52,7 +53,12 @@ def offer(
         if end
         else f"Published your offer. To see all offers, run: {suggest('resource list')}"
     )
-    publish(context.obj, lambda member: member.resources.offer(file, bandwidth=bandwidth), json=json, done=done)
+    publish(
+        context.obj,
+        lambda member: member.resources.offer(file, bandwidth=bandwidth, accept=accept or ()),
+        json=json,
+        done=done,
+    )
 
 
 @commands.command(name="list")

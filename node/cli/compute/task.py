@@ -2,7 +2,6 @@
 
 import asyncio
 import json as jsonlib
-import sys
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
@@ -17,6 +16,7 @@ from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
 from node.app.text.terminal import text_column
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.cli.basics import (
     INTEGER_MAX,
     CommandError,
@@ -57,7 +57,7 @@ def run(
 
     The ledger permanently records the task's name, size, data sets and purpose. While the task runs, all members can
     fetch its program and items. Its files are sent to the members that run items; the command lists the files first
-    and, on a terminal, asks for confirmation.
+    and asks for confirmation, unless you pass --yes.
 
     Exits with code 1 if an item or `combine` fails, or if the task is stopped.
 
@@ -66,7 +66,7 @@ def run(
     sharing = call_member(context.obj, lambda member: member.tasks.sharing(file))
     if sharing.files:
         _print_sharing(sharing)
-        require_confirmation(Question(words="Share these files?"), yes=yes or not _is_interactive(), json=json)
+        require_confirmation(Question(words="Share these files?"), yes=yes, json=json)
     outcome = call_member(context.obj, lambda member: member.tasks.run(file), json=json)
     _report_start(context, outcome, detach=detach, json=json)
 
@@ -374,10 +374,6 @@ def _print_sharing(sharing: Sharing) -> None:
     typer.echo("Recipients can read and copy them. To keep rows on your machine, use `data` instead.", err=True)
 
 
-def _is_interactive() -> bool:
-    return sys.stdin.isatty() and console.is_terminal
-
-
 def _state(task: Task) -> str:
     """The state to display. The ledger marks a task as done once all items have run, even if some failed."""
     if task.get("is_purged"):
@@ -431,7 +427,7 @@ def _print_result(context: typer.Context, id_: str, end: TaskResult) -> None:
     if end["unreproducible"]:
         print_note("the program is not deterministic, so other members' results were not verified")
     for warning in end["warnings"]:
-        print_note(f"WARNING: {warning}")
+        print_note(Message.finding("task-results-unverified", "{reason}", reason=warning))
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
     summary = f"{end['items']['done']:,} of {counted(end['items']['all'], 'item')} succeeded"
     summary += f", {end['failed']} failed" if end["failed"] else ""

@@ -14,6 +14,7 @@ from node.app.text.units import counted
 from node.base.types import is_data_name
 from node.cli.basics import (
     INTEGER_MAX,
+    Accept,
     CommandError,
     Json,
     MemberFolder,
@@ -141,7 +142,12 @@ def run_cases(context: typer.Context, file: File, future_members: FutureMembers 
 
 @commands.command()
 def deploy(
-    context: typer.Context, file: File, future_members: FutureMembers = None, yes: Yes = False, json: Json = False
+    context: typer.Context,
+    file: File,
+    future_members: FutureMembers = None,
+    accept: Accept = None,
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Publish a contract on the ledger.
 
@@ -153,7 +159,11 @@ def deploy(
     future = future_members or []
     checked = _check(context.obj, file, future, json=json)
     outcome = _publish(
-        context.obj, lambda member: member.contracts.deploy(file, future_members=future), checked, yes=yes, json=json
+        context.obj,
+        lambda member: member.contracts.deploy(file, future_members=future, accept=accept or ()),
+        checked,
+        yes=yes,
+        json=json,
     )
     report(outcome, as_json=json, done=done)
 
@@ -167,6 +177,7 @@ def upgrade(
         typer.Option(min=1, max=INTEGER_MAX, help="The height at which it takes effect (default: the next block)."),
     ] = None,
     future_members: FutureMembers = None,
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -182,7 +193,9 @@ def upgrade(
     checked = _check(context.obj, file, future, json=json)
     outcome = _publish(
         context.obj,
-        lambda member: member.contracts.upgrade(file, from_height=from_height, future_members=future),
+        lambda member: member.contracts.upgrade(
+            file, from_height=from_height, future_members=future, accept=accept or ()
+        ),
         checked,
         yes=yes,
         json=json,

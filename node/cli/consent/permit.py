@@ -9,7 +9,7 @@ from node.api.oversight.permit_text import expiry_text, limits_text, recipients_
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.app.text.timestamps import iso
 from node.base.messages import Message
-from node.cli.basics import Json, WithDerived, print_json, print_table, print_text, suggest
+from node.cli.basics import Accept, Json, WithDerived, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, OutsideAgreement, call_member, publish
 
 commands = typer.Typer(no_args_is_help=True, help="See who may use your data now, and stop or confirm it.")
@@ -91,6 +91,7 @@ def confirm(
     permit: PermitId,
     outside_agreement: OutsideAgreement = False,
     comment: Comment = "",
+    accept: Accept = None,
     yes: Annotated[bool, typer.Option("--yes", help="Confirm without showing the terms and asking.")] = False,
     json: Json = False,
 ) -> None:
@@ -105,7 +106,9 @@ def confirm(
     done = f"Confirmed permit {permit[:12]}."
     publish(
         context.obj,
-        lambda member: member.permits.confirm(permit, outside_agreement=outside_agreement, comment=comment),
+        lambda member: member.permits.confirm(
+            permit, outside_agreement=outside_agreement, comment=comment, accept=accept or ()
+        ),
         yes=yes,
         json=json,
         done=done,

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from node.api import Outcome, Question, Review
-from node.cli.basics import CommandError, console, print_note, print_table, print_text
+from node.cli.basics import CommandError, console, is_interactive, print_note, print_table, print_text
 from node.cli.common import interruptible, require_confirmation
 from node.cli.ordering import after_result, stop_holding
 
@@ -38,7 +38,7 @@ class ReviewPrompt:
         self._shown.update(question.review.warnings if is_unread else question.notes)
         if self.yes:
             return
-        if question.rows and not console.is_terminal:
+        if not is_interactive():
             raise CommandError("nothing was approved: there is no terminal to ask for confirmation; add --yes")
         while (answer := self._ask(question.words)) in ("d", "details"):
             self._print_details(question.review)

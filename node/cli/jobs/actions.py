@@ -8,7 +8,7 @@ import typer
 
 from node.api import Member, NotAccepted, Outcome
 from node.app.authoring.files.jobfile import DEADLINE_MS
-from node.cli.basics import Accept, CommandError, Json, MemberFolder, WithDerived, is_interactive, suggest, suggest_data
+from node.cli.basics import Accept, CommandError, Json, MemberFolder, WithDerived, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
@@ -43,8 +43,8 @@ def propose(
         typer.Option(
             min=1,
             max=PARTICIPANTS_MAX,
-            help="Minimum number of contributors per round. Default: the file's `minimum`, or half of the "
-            "participants (more than two thirds in secure and robust jobs).",
+            help="Minimum number of contributors per round. Default: the file's `minimum`, or more than two "
+            "thirds of the participants in secure and robust jobs, and otherwise half. Below 3, a job has no masks.",
         ),
     ] = None,
     deadline_ms: Annotated[
@@ -197,8 +197,8 @@ def approve(
 ) -> None:
     """Approve a job and choose the data to train on, or to evaluate its model on.
 
-    Shows who asks, the purpose, the data, what leaves, who sees it, until when, the main risk and any warnings. On a
-    terminal, it then asks for confirmation.
+    Shows who asks, the purpose, the data, what leaves, who sees it, until when, the main risk and any warnings. It then
+    asks for confirmation. Without a terminal, it needs --yes.
 
     Your rows stay on this machine. The ledger permanently records your approval and your number of training rows. A
     private job counts all rows or, with a privacy unit, all persons. For a file the ledger also records a salted hash;
@@ -219,15 +219,13 @@ def approve(
         raise CommandError("specify either --data FILE or --dataset NAME to train on")
     if basis is not None and not dataset:
         raise CommandError("--basis can only be used with --dataset")
-    # Without a terminal, running the command is the consent, as scripts expect.
-    asks = not (yes or json) and is_interactive()
-    prompt = ReviewPrompt(yes=not asks, json=json, details=details)
+    prompt = ReviewPrompt(yes=yes, json=json, details=details)
 
     async def submit(member: Member) -> Outcome:
         # A prefix could match another job after the question.
         found = await member.jobs.get(job)
         # The question names the unit, so answering it confirms that too.
-        confirmed_unit = found["privacy_unit"] if asks else None
+        confirmed_unit = None if yes else found["privacy_unit"]
         return await member.jobs.approve(
             found["id"],
             data,
@@ -242,7 +240,7 @@ def approve(
             environment=environment,
             site_arguments=site_arguments or (),
             comment=comment,
-            ask=not json,
+            ask=not (yes and json),
         )
 
     outcome = call_member(context.obj, submit, json=json, confirm=prompt)

@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING
 
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.cli.basics import print_table, print_text, sanitize
 
 if TYPE_CHECKING:
@@ -35,11 +36,13 @@ def show_trail(report: "AuditReport") -> None:
 
 def show_integrity(report: "AuditReport") -> None:
     """Print whether the hash chain is intact, and which periods it may not cover."""
-    for text in (*report["damage"], *report["notes"]):
-        print_text(sanitize(f"WARNING: {text}", keep_newlines=False))
-    if not report["head"].strip("0"):
-        print_text("WARNING: The trail has no entries of its own: this release has not run here, or it was deleted.")
-    elif not report["damage"]:
+    gaps = [*report["damage"], *report["notes"]]
+    is_empty = not report["head"].strip("0")
+    if is_empty:
+        gaps.append("The trail has no entries of its own: this release has not run here, or it was deleted.")
+    for gap in gaps:
+        print_text(sanitize(Message.finding("trail-incomplete", "{reason}", reason=gap), keep_newlines=False))
+    if not is_empty and not report["damage"]:
         print_text(f"The trail's hash chain is intact. Its last entry has the SHA-256 {report['head']}")
 
 

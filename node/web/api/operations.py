@@ -135,11 +135,11 @@ async def _propose_job(
     return await member.jobs.propose_prepared(job, start, files, accept=accept)
 
 
-async def _offer(request: Request, member: Member, text: str | None, bandwidth: str = "") -> Outcome:
+async def _offer(request: Request, member: Member, text: str | None, **options: Any) -> Outcome:
     if text is None:
         return await member.resources.offer(None)
     with staged_text("offer.toml", text) as file:
-        return await member.resources.offer(file, bandwidth=bandwidth)
+        return await member.resources.offer(file, **options)
 
 
 async def _program(method: str, request: Request, member: Member, job: str) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from functools import cache
 from pathlib import Path
 
-from tests.tools.manual import ROOT, client, commands, files
+from tests.tools.manual import ROOT, client, commands, files, findings
 
 FOLDER = ROOT / "docs" / "reference"
 NOTICE = "<!-- Generated from the code by `scripts/docs --generate`. Edit the docstrings, not this file. -->"
@@ -12,7 +12,12 @@ NOTICE = "<!-- Generated from the code by `scripts/docs --generate`. Edit the do
 @cache
 def pages() -> dict[str, str]:
     """The text of each page, by file name."""
-    blocks = {"commands.md": commands.page(), "python.md": client.page(), **files.pages()}
+    blocks = {
+        "commands.md": commands.page(),
+        "findings.md": findings.page(),
+        "python.md": client.page(),
+        **files.pages(),
+    }
     return {name: "\n\n".join(filter(None, [NOTICE, *page])) + "\n" for name, page in blocks.items()}
 
 

@@ -239,7 +239,7 @@ class SharingStory:
         other.write_text(json.dumps(json.loads(self._job_file.read_text()) | {"purpose": "marketing"}))
         outside = shell.run(PARTNER, "job", "propose", other.name, *orgs).transaction
         shell.run(
-            PARTNER, "job", "approve", outside[:16], "--dataset", f"{OWNER}/patients",
+            PARTNER, "job", "approve", outside[:16], "--yes", "--dataset", f"{OWNER}/patients",
             refused=True, prints=["granted for the purpose 'heart research'"],
         )  # fmt: skip
         shell.run(PARTNER, "job", "withdraw", outside[:16])
@@ -247,9 +247,9 @@ class SharingStory:
         for org in (STRANGER, CARER):
             self._at(proposed, org)
         self._job = job = proposed.transaction
-        shell.run(PARTNER, "job", "approve", job[:16], "--dataset", f"{OWNER}/patients")
-        shell.run(CARER, "job", "approve", job[:16], "--dataset", "patients")
-        shell.run(STRANGER, "job", "approve", job[:16], "--data", "data/train.csv")
+        shell.run(PARTNER, "job", "approve", job[:16], "--yes", "--dataset", f"{OWNER}/patients")
+        shell.run(CARER, "job", "approve", job[:16], "--yes", "--dataset", "patients")
+        shell.run(STRANGER, "job", "approve", job[:16], "--yes", "--data", "data/train.csv")
         shell.wait(lambda: self._shown()["training_round"] >= 3, "training round 3")
         shell.must("the training rounds run with all three", self._shown()["training_round"] >= 3)
 

@@ -140,7 +140,7 @@ def test_a_proposal_says_how_to_approve_it(output_of):
     ],
 )
 def test_an_approval_says_what_comes_next(output_of, job, next_step):
-    printed = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
+    printed = output_of("approve", "3f9a", "--yes", "--data", "rows.csv", job=job)
 
     result, review = split_at_review(printed)
     assert result == f"Approved job 3f9a. {next_step}".splitlines()
@@ -148,7 +148,7 @@ def test_an_approval_says_what_comes_next(output_of, job, next_step):
 
 
 def test_only_a_verbose_approval_prints_its_receipt(output_of):
-    approve = ("approve", "3f9a", "--data", "rows.csv")
+    approve = ("approve", "3f9a", "--yes", "--data", "rows.csv")
 
     result, _ = split_at_review(output_of(*approve, "--verbose"))
 
@@ -160,7 +160,7 @@ def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
     job = JOB | {"state": "proposed", "proposer": "bob", "start_with": 2, "approved": ["ada", "bob"]}
 
     proposal = output_of("propose", "job.toml", job=job)
-    approval, _ = split_at_review(output_of("approve", "3f9a", "--data", "rows.csv", job=job))
+    approval, _ = split_at_review(output_of("approve", "3f9a", "--yes", "--data", "rows.csv", job=job))
 
     assert proposal[-2] == "To start it once 2 have approved, run: lepton job start 77c277c277c277c2"
     assert approval == [
@@ -171,8 +171,8 @@ def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
 
 def test_a_proposal_and_the_details_of_an_approval_show_the_protections(output_of):
     proposal = "".join(output_of("propose", "job.toml", "--verbose"))
-    summary = "".join(output_of("approve", "3f9a", "--dataset", "rows"))
-    details = "".join(output_of("approve", "3f9a", "--dataset", "rows", "--details"))
+    summary = "".join(output_of("approve", "3f9a", "--yes", "--dataset", "rows"))
+    details = "".join(output_of("approve", "3f9a", "--yes", "--dataset", "rows", "--details"))
 
     assert ["Differential privacy" in text for text in (proposal, summary, details)] == [True, False, True]
 
@@ -186,7 +186,7 @@ def test_a_proposal_and_the_details_of_an_approval_show_the_protections(output_o
         ([], True, "y\n", 1, "patient_id"),
         ([], True, "d\ny\n", 1, "patient_id"),
         (["--yes"], True, "", 1, ""),
-        ([], False, "", 1, ""),
+        (["--yes"], False, "", 1, ""),
     ],
 )
 def test_only_a_terminal_asks_and_only_an_answer_confirms_the_unit(
@@ -194,7 +194,7 @@ def test_only_a_terminal_asks_and_only_an_answer_confirms_the_unit(
 ):
     member = FakeMember(JOB | {"state": "proposed", "privacy_unit": "patient_id"})
     monkeypatch.setattr("node.cli.common.Member", member.connect)
-    monkeypatch.setattr("node.cli.jobs.actions.is_interactive", lambda: is_terminal)
+    monkeypatch.setattr("node.cli.consent.review.is_interactive", lambda: is_terminal)
 
     result = CliRunner().invoke(
         lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", *options], input=answer
@@ -203,6 +203,21 @@ def test_only_a_terminal_asks_and_only_an_answer_confirms_the_unit(
     assert (member.accepted, member.unit) == (approvals, unit)
     assert ("'patient_id' identifies a person" in result.output) == bool(answer)
     assert ("Robust aggregation" in result.output) == answer.startswith("d")
+
+
+@pytest.mark.parametrize("options", [[], ["--json"]])
+@pytest.mark.parametrize("piped", ["", "n\n", "y\n"])
+def test_without_a_terminal_an_approval_needs_yes(tmp_path, monkeypatch, options, piped):
+    member = FakeMember(JOB | {"state": "proposed"})
+    monkeypatch.setattr("node.cli.common.Member", member.connect)
+
+    result = CliRunner().invoke(
+        lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", *options], input=piped
+    )
+
+    assert member.accepted == 0
+    assert "nothing was approved" in str(result.exception)
+    assert "add --yes" in str(result.exception)
 
 
 @pytest.mark.parametrize(
@@ -215,7 +230,7 @@ def test_only_a_terminal_asks_and_only_an_answer_confirms_the_unit(
 def test_the_review_precedes_a_question_and_otherwise_follows_the_result(tmp_path, monkeypatch, options, order):
     member = FakeMember(JOB | {"state": "proposed", "notes": ["Routine."]})
     monkeypatch.setattr("node.cli.common.Member", member.connect)
-    monkeypatch.setattr("node.cli.jobs.actions.is_interactive", lambda: True)
+    monkeypatch.setattr("node.cli.consent.review.is_interactive", lambda: True)
 
     result = CliRunner().invoke(
         lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", *options], input="y\n"
@@ -225,7 +240,7 @@ def test_the_review_precedes_a_question_and_otherwise_follows_the_result(tmp_pat
 
 
 def test_with_json_an_approval_prints_only_the_document(output_of):
-    lines = output_of("approve", "3f9a", "--data", "rows.csv", "--json")
+    lines = output_of("approve", "3f9a", "--yes", "--data", "rows.csv", "--json")
 
     assert json.loads("".join(lines))["transaction"] == OUTCOME.id
 
@@ -263,7 +278,7 @@ def test_an_approval_states_the_charge_once(tmp_path, monkeypatch, charge, count
     member.notes = ("Read as UTF-8.", charge)
     monkeypatch.setattr("node.cli.common.Member", member.connect)
 
-    result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x"])
+    result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", "--yes"])
 
     assert {text: result.stderr.count(text) for text in counts} == counts
     assert result.stderr.endswith("note: Read as UTF-8.\n")
@@ -274,7 +289,7 @@ def test_an_approval_states_each_note_once(tmp_path, monkeypatch):
     member.notes = ("Routine.", "New.")
     monkeypatch.setattr("node.cli.common.Member", member.connect)
 
-    result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x"])
+    result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", "--yes"])
 
     assert result.stderr == "note: Routine.\nnote: New.\n"
 

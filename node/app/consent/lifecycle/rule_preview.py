@@ -127,9 +127,13 @@ class Preview:
                 if self._would_gain(grant, version)
             ]
             if gained:
-                yield (
-                    f"WARNING: without a new request, the grant {grant.name.id[:12]} of {basis.recipient} would gain "
-                    f"these versions of {basis.data}: {', '.join(gained)}."
+                yield Message.finding(
+                    "grant-gains-versions",
+                    "without a new request, the grant {id} of {org} would gain these versions of {data}: {versions}.",
+                    id=grant.name.id[:12],
+                    org=basis.recipient,
+                    data=basis.data,
+                    versions=", ".join(gained),
                 )
 
     def _would_gain(self, grant: Permit, version: rules.DataFacts) -> bool:

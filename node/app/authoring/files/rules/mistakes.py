@@ -16,6 +16,7 @@ from typing import Any, Final
 from node.app.authoring.files.checks.values import shown
 from node.base.expressions import Place, Text
 from node.base.expressions.comparisons import Comparison, Junction, String, Sum, Variable, comparisons_in
+from node.base.messages import Message
 from node.base.names import is_org_id
 from node.ledger.contracts import sharing
 from node.ledger.contracts.agreements import Operation
@@ -114,12 +115,24 @@ def warnings_about(rules: RuleSet, known: KnownTexts) -> Iterator[str]:
     for noun, texts in known.items():
         for number, comparison, literal in _text_comparisons(rules, noun):
             if not any(_matches(comparison, literal, text) for text in texts):
-                yield f"WARNING: in rule {number}, {shown(literal.value)} matches the {noun} of no {_WRITTEN_IN[noun]}."
+                yield Message.finding(
+                    "rule-matches-nothing",
+                    "in rule {number}, {text} matches the {noun} of no {place}.",
+                    number=number,
+                    text=shown(literal.value),
+                    noun=noun,
+                    place=_WRITTEN_IN[noun],
+                )
     required = [_requirements(line.when) for line in rules.lines]
     for index, later in enumerate(required):
         for number, earlier in enumerate(required[:index], start=1):
             if earlier <= later:
-                yield f"WARNING: rule {index + 1} never decides, because rule {number} matches first. Reorder them."
+                yield Message.finding(
+                    "rule-never-decides",
+                    "rule {later} never decides, because rule {earlier} matches first. Reorder them.",
+                    later=index + 1,
+                    earlier=number,
+                )
                 break
 
 
