@@ -183,6 +183,7 @@ def test_a_data_set_in_windows_1252_is_decoded(network: Path, tmp_path: Path) ->
     assert pq.read_table(tmp_path / "towns.parquet")["town"].to_pylist() == ["Zürich", "Genève", "Zürich"]
 
 
+@pytest.mark.parametrize("release", sample(RELEASES, OLDEST, NEWEST))
 def test_models_answer_as_they_did(network: Path, release: str, tmp_path: Path) -> None:
     # The job of the first release had three rounds; later releases also have a longer one.
     folders = (network / "cleveland" / "models").iterdir()
