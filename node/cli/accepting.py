@@ -5,6 +5,7 @@ from typing import Any
 import typer
 
 from node.base.errors import ExplainedError
+from node.base.findings.acceptance import HOW_TO_ACCEPT
 from node.base.messages import Message, render
 from node.cli.basics import CommandError, is_interactive, sanitize, suggested
 
@@ -44,7 +45,7 @@ def _may_ask(context: Any) -> bool:
 
 
 def _ask(message: Message, offered: list[str]) -> None:
-    causes = render(suggested.get()(message), lambda part: "" if part.name == "how-to-accept" else None)
+    causes = render(suggested.get()(message), lambda part: "" if part.name == HOW_TO_ACCEPT else None)
     typer.echo(sanitize(causes.strip()), err=True)
     if not typer.confirm(sanitize(f"Accept {', '.join(offered)}, and go on?", keep_newlines=False), err=True):
         raise CommandError("cancelled; nothing was changed")

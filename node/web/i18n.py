@@ -8,6 +8,7 @@ from pathlib import Path
 from starlette.requests import Request
 
 from node.app.text.member_lists import some_of
+from node.base.findings.acceptance import HOW_TO_ACCEPT
 from node.base.messages import SENTENCE, SEVERITIES, Message, Remedy, render
 from node.web.remedies import Control
 
@@ -36,6 +37,8 @@ class Translations:
         return render(text, partial(self._part, controls))
 
     def _part(self, controls: Sequence[Control], part: Message) -> str | None:
+        if part.name == HOW_TO_ACCEPT and any(control.argument == "accept" for control in controls):
+            return ""  # The checkboxes say it.
         remedy = part.as_remedy() if controls else None
         for control in controls if remedy else ():
             if remedy == Remedy(control.argument, control.text):

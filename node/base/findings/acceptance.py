@@ -18,6 +18,8 @@ from node.base.findings.declaration import Outcome
 from node.base.messages import Message
 from node.base.text import is_text
 
+HOW_TO_ACCEPT: Final = "how-to-accept"
+"""The code of an error's last line, which a client leaves out if it asks for the acceptances itself."""
 ACCEPTED_MAX: Final = 1_000
 ACCEPTED_CHARACTERS_MAX: Final = 300
 ACCEPTED: ContextVar[frozenset[str]] = ContextVar("accepted", default=frozenset())
@@ -82,7 +84,7 @@ def stop_message(notes: Iterable[Message]) -> str:
 def how_to_accept(acceptances: Iterable[str]) -> str:
     """The last line of an error, with the remedies that every client offers."""
     options = Message(" ").join(Message.remedy("accept", acceptance) for acceptance in dict.fromkeys(acceptances))
-    return Message.note("how-to-accept", "To go on regardless, add {accept}", accept=options)
+    return Message.note(HOW_TO_ACCEPT, "To go on regardless, add {accept}", accept=options)
 
 
 def acceptance_of(finding: Message) -> str:
