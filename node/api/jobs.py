@@ -3,21 +3,16 @@
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from node.api.accepting import takes_accept
 from node.api.arguments import check_reason, parse_digest
-from node.api.datasets.column_names import check_draft_header
-from node.api.datasets.local_data import file_or_data_set
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Outputs, Status
-from node.api.tables import find_schema
-from node.api.training.drafts import Draft as Draft
-from node.api.training.drafts import Tried as Tried
 from node.api.training.files import fetch_shared_files
 from node.api.training.outputs import delete_outputs, list_outputs
 from node.api.training.queue_notices import with_queue_notices
@@ -28,13 +23,57 @@ from node.app.folder.settings import Folder
 from node.base.findings.acceptance import ACCEPTED, accepting, require_accepted
 from node.base.read_hints import code_hints, header_hints
 from node.edge.rpc import Outcome
-from node.learning.spec.families import DRAFTABLE, LINEAR, TABULAR
-from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 
+if TYPE_CHECKING:
+    # Imported lazily: they load pyarrow and torch.
+    from node.app.authoring.drafts.job import JobDraft
+    from node.learning.evaluation.dry_run import Trial
+
 ACTIVE = ("proposed", "preparing", "training")
 WATCH_INTERVAL_S = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """A job drafted from a table or a schema."""
+
+    source: str
+    job: "JobDraft"
+    accepted: frozenset[str] = frozenset()
+    """The findings that were accepted when it was drafted."""
+
+    def text(self, file: Path | str, *, name: str = "", purpose: str = "", epsilon: float | None = None) -> str:
+        """Render the job as TOML for editing. `file` is the path that it will be saved under.
+
+        With `epsilon`, the job is differentially private. Its ranges and categories must then be public knowledge.
+        Raises `FindingError` for a finding that the draft was not told to accept.
+        """
+        with accepting(self.accepted):
+            require_accepted(self.job.plan(is_private=epsilon is not None).notes)
+        label = f"the risk of {self.job.event}" if self.job.event else self.job.label.name
+        return self.job.text(
+            source=self.source,
+            out=str(file),
+            name=name or f"Predict {label}",
+            purpose=purpose or f"to predict {label}",
+            epsilon=epsilon,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Tried:
+    """The result of a local-only dry run."""
+
+    terms: training.JobTerms
+    trial: "Trial"
+    secure: bool | Literal["auto"] = False
+    """Whether updates would be masked; "auto" if that depends on the network."""
+    minimum: int | None = None
+    """The job's `minimum`; None if it depends on the network."""
+    bits: int = 32
+    """The width of an update's values, in the smallest network that suits the job."""
 
 
 class Jobs:
@@ -125,40 +164,16 @@ class Jobs:
             progress: Called with the bytes read and the total.
         """
         # Imported lazily: loads pyarrow.
-        from node.app.authoring.drafts.job import draft_from_rows, draft_from_schema
+        from node.api.training.drafts import draft_job
         from node.app.authoring.drafts.series import SeriesOptions
-        from node.tables import code_hints, file_source
 
-        if model not in (None, *DRAFTABLE):
-            names = ", ".join(f'"{name}"' for name in DRAFTABLE)
-            raise InvalidArgument(f"model must be {names} or None, not {model!r}")
-        family = TABULAR if model is None else DRAFTABLE[model]
+        if table is None and (missing or real):
+            raise InvalidArgument("missing codes and real values describe a table; a draft from a schema has none")
         hints = (*read_as, *code_hints(missing, real), *header_hints(accept_header))
         series = SeriesOptions(group, time, horizon, [known] if isinstance(known, str) else known, naive, smallest_unit)
-        protocol = await self._session.known_protocol()
-        if table is None:
-            if missing or real:
-                raise InvalidArgument("missing codes and real values describe a table; a draft from a schema has none")
-            source, columns = await find_schema(self._session, schema)
-            drafted = draft_from_schema(source, columns, label, event, family=family, series=series)
-            return Draft(source, replace(drafted, protocol=protocol, is_linear=model == LINEAR), ACCEPTED.get())
-        async with file_or_data_set(self._session, table, shows_rows=False) as path:
-            await run_in_thread(lambda: check_draft_header(self._session, table, path, hints))
-            size = await run_in_thread(lambda: file_source(path).size_bytes)
-            drafted = await run_in_thread(
-                lambda: draft_from_rows(
-                    path,
-                    label,
-                    event=event,
-                    family=family,
-                    series=series,
-                    read_as=hints,
-                    progress=lambda done: progress(done, size),
-                )
-            )
-        progress(size, size)
+        source, drafted = await draft_job(self._session, table, schema, label, event, model, series, hints, progress)
         require_accepted(drafted.notes)
-        return Draft(path.name, replace(drafted, protocol=protocol, is_linear=model == LINEAR), ACCEPTED.get())
+        return Draft(source, drafted, ACCEPTED.get())
 
     @takes_accept
     async def try_out(
@@ -195,12 +210,12 @@ class Jobs:
         # Imported lazily: loads torch.
         from node.api.training.dry_runs import dry_run
 
-        file, session = Path(file), self._session
-        job = JobFile.read(file, warn=session.report, rounds=rounds)
+        file = Path(file)
+        job = JobFile.read(file, warn=self._session.report, rounds=rounds)
         terms, proposal = job.terms(file), job.check(file)
         hints = (*read_as, *code_hints(missing, real))
         trial = await dry_run(
-            session,
+            self._session,
             file,
             job,
             terms,
@@ -211,9 +226,7 @@ class Jobs:
             site_arguments=site_arguments,
             progress=progress,
         )
-        family = JobSpec.lenient(terms.recipe).family
-        wanted = (job.aggregation.secure or "auto") if family.is_exact else job.aggregation.secure
-        secure = proposal.aggregation.secure and (bool(terms.participants) or wanted)
+        secure = proposal.aggregation.secure and (bool(terms.participants) or job.aggregation.secure)
         minimum = proposal.terms.minimum if terms.participants or job.minimum else None
         return Tried(terms, trial, secure, minimum, proposal.bits_for(trial.update_values))
 
@@ -251,19 +264,17 @@ class Jobs:
             accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Returns:
-            The outcome, whose `id` is the job's id. Its `notes` say how `secure = "auto"` was resolved.
+            The outcome, whose `id` is the job's id. Its `notes` say if a setting rules out masks.
 
         Raises:
             JobFileError: The job file is invalid.
         """
-        # Imported lazily: they load the training engine.
-        from node.api.training.proposals import for_network, publish
-        from node.app.jobs.proposal import ready_to_propose
+        # Imported lazily: loads the training engine.
+        from node.api.training.proposals import propose_file
 
-        file, session = Path(file), self._session
         job = JobFile.read(
-            file,
-            warn=session.report,
+            Path(file),
+            warn=self._session.report,
             rounds=rounds,
             participants=participants,
             minimum=minimum,
@@ -271,12 +282,7 @@ class Jobs:
             patience=patience,
             start_with=start_with,
         )
-        proposal, protocol = await for_network(session, job, file)
-        folder = Folder(session.folder)
-        terms = await run_in_thread(
-            lambda: ready_to_propose(proposal.terms, folder, file.parent, protocol=protocol, environment=environment)
-        )
-        return await publish(session, replace(proposal, terms=terms), protocol)
+        return await propose_file(self._session, job, Path(file), environment)
 
     @takes_accept
     async def propose_prepared(
@@ -312,7 +318,7 @@ class Jobs:
         without: Sequence[str] = (),
         accept: Sequence[str] = (),
     ) -> Outcome:
-        """Propose a job that resumes from a finished job's model, with the same terms and protections.
+        """Propose a job that resumes from a finished job's model, with the same terms.
 
         `participants` adds members, who receive that model, and `without` removes some. Another member that left the
         job must be named in one of them. A private job pays its privacy cost again. For trees,

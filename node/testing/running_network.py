@@ -91,6 +91,7 @@ class RunningNetwork:
         file: Path | str,
         *,
         approve: Mapping[str, Any] | None = None,
+        accept: Sequence[str] = (),
         timeout_s: float | None = None,
         **options: Any,
     ) -> str:
@@ -102,6 +103,7 @@ class RunningNetwork:
         Args:
             file: The job file. Unless it or `options` names the participants, they are the active members with data.
             approve: Keyword arguments for each `jobs.approve`, such as `{"missing": ["age=-1"]}`.
+            accept: Findings that the proposal and each approval go on despite, such as `["updates-unmasked"]`.
             timeout_s: Overrides the network's.
             options: Keyword arguments for `jobs.propose`, such as `rounds=20`.
         """
@@ -112,13 +114,15 @@ class RunningNetwork:
             proposer = self[owners[0]]
             if not JobFile.read(Path(file), warn=print, rounds=options.get("rounds")).participants:
                 options.setdefault("participants", owners)
-            proposed = await proposer.jobs.propose(file, **options)
+            proposed = await proposer.jobs.propose(file, accept=accept, **options)
             await self._reach(proposed.height)
             job = await proposer.jobs.get(proposed.id)
             for org in job["participants"]:
                 if _has_program(job):
                     await self[org].programs.allow(proposed.id)
-                approved = await self[org].jobs.approve(proposed.id, self.data(org), **(approve or {}))
+                approved = await self[org].jobs.approve(
+                    proposed.id, self.data(org), **{"accept": accept, **(approve or {})}
+                )
                 await self._reach(approved.height)
         return proposed.id
 

@@ -1,6 +1,6 @@
 """The review of a training job."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -12,7 +12,7 @@ from node.api.training.files import format_bytes
 from node.app.authoring.files.about_table import about_rows
 from node.app.jobs import evaluation_text, protections
 from node.app.jobs.terms import applicable_terms, constraint_rows, describe_terms, series_rows
-from node.base.messages import SENTENCE, Message
+from node.base.messages import SENTENCE, Message, has_code
 from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
@@ -22,10 +22,10 @@ from node.learning.spec.shared_tables import SHARED_TABLES
 from node.learning.spec.site_arguments import describe_declared
 from node.learning.spec.statistics import waived_protections
 
-_WARNINGS: Final = (
-    *(protections.PRIVACY_INVALID, protections.LARGE_DELTA, protections.REPRODUCIBLE, protections.PRIVATE_SCRIPT),
-    *(protections.ONE_CONTRIBUTOR, protections.TWO_CONTRIBUTORS, protections.SIXTEEN_BITS, protections.ROTATED),
-    *(evaluation_text.VISIBLE, evaluation_text.NO_MINIMUM, evaluation_text.TRAINED_HERE),
+_LIMITS: Final = (
+    *(protections.LARGE_DELTA, protections.REPRODUCIBLE, protections.PRIVATE_SCRIPT),
+    *(protections.ONE_CONTRIBUTOR, protections.TWO_CONTRIBUTORS, protections.SIXTEEN_BITS),
+    *(evaluation_text.VISIBLE, evaluation_text.TRAINED_HERE),
     *(protections.SUMS_COMPUTED, protections.SUMS_EXACT, protections.SUMS_UNMASKED, protections.SUMS_ALONE),
     SHARED_TABLES,
 )
@@ -40,10 +40,12 @@ def job_review(job: Job, data: ChosenData | None = None, notes: Iterable[str] = 
     columns = [] if recipe is None or spec.claims_program else _columns(spec, recipe)
     reads_all = Message.note("review-program-reads", "The job's program can read all rows and columns.")
     used = columns_used(columns) if columns else reads_all
-    answers = Answers([used], [*_leaves(job, spec)], [*_seen(job)], [_until(job)], [*_risk(job, spec)])
+    warnings = [*notes]
+    leaves = [*_leaves(job, spec), *(note for note in warnings if has_code(note, "job-footprint"))]
+    answers = Answers([used], leaves, [*_seen(job)], [_until(job)], [*_risk(job, spec)])
     if "evaluation" in job:
         answers = evaluation_answers(job, spec, used)
-    warnings, details = [*notes], [("id", job["id"]), *about_rows(job.get("about", {}))]
+    details = [("id", job["id"]), *about_rows(job.get("about", {}))]
     if recipe is not None:
         warnings += waived_protections(recipe)
     if spec.program is not None and spec.program.shared:
@@ -55,12 +57,22 @@ def job_review(job: Job, data: ChosenData | None = None, notes: Iterable[str] = 
         warnings.append(Message.note(SENTENCE, template, arguments=describe_declared(spec.site_arguments)))
     for line in protections.describe(job):
         sentences = {text: Message.note(SENTENCE, text, **line.values) for text in line.sentences}
-        warnings += [sentence for text, sentence in sentences.items() if text in _WARNINGS]
+        warnings += _protection_findings(sentences)
         details.append((protections.TOPICS[line.topic], Message(" ").join(sentences.values())))
     details += [*describe_terms(job), *series_rows(spec), *constraint_rows(spec)]
     if columns:
         details.append(("columns", ", ".join(columns)))
     return build_review(job, data, answers, warnings, details)
+
+
+def _protection_findings(sentences: Mapping[str, str]) -> list[str]:
+    """At most one finding about a protection, given its sentences by their templates."""
+    if protections.PRIVACY_INVALID in sentences:
+        return [Message.finding("privacy-terms-invalid", "{cause}", cause=sentences[protections.PRIVACY_INVALID])]
+    limits = [sentence for template, sentence in sentences.items() if template in _LIMITS]
+    if not limits:
+        return []
+    return [Message.finding("protection-limited", "{limits}", limits=Message(" ").join(limits))]
 
 
 def _columns(spec: JobSpec, recipe: Recipe) -> list[str]:

@@ -11,7 +11,14 @@ from node.app.authoring.files.job_proposal import JobProposal
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import call_ref
 from node.app.folder.settings import Folder
-from node.app.jobs.continuation import continued, continued_options, participants_after, require_approved, stage_program
+from node.app.jobs.continuation import (
+    continued,
+    continued_options,
+    participants_after,
+    require_approved,
+    stage_program,
+    with_masks_for,
+)
 from node.edge.rpc import Outcome
 
 
@@ -37,6 +44,7 @@ async def propose_continuation(
     # The daemon reuses the files of this member's own proposals.
     if previous["proposer"] != session.settings.org:
         await run_in_thread(lambda: stage_program(previous, folder, say))
-    call = JobProposal(terms, options).call(protocol)
+    proposal = with_masks_for(JobProposal(terms, options), len(previous["participants"]), protocol, say)
+    call = proposal.call(protocol)
     await session.require_record("continuing", ref=call_ref("training", *call), job=previous["id"])
     return await session.send("training", *call)

@@ -1,54 +1,54 @@
-"""What `Jobs` returns before a job is proposed: a draft, and the result of its dry run."""
+"""Drafts a job from a table or a schema. Importing this module loads pyarrow."""
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
 
-from node.base.findings.acceptance import accepting, require_accepted
-from node.ledger.contracts import training
-
-if TYPE_CHECKING:
-    # Imported lazily: they load pyarrow and torch.
-    from node.app.authoring.drafts.job import JobDraft
-    from node.learning.evaluation.dry_run import Trial
-
-
-@dataclass(frozen=True, slots=True)
-class Draft:
-    """A job drafted from a table or a schema."""
-
-    source: str
-    job: "JobDraft"
-    accepted: frozenset[str] = frozenset()
-    """The findings that were accepted when it was drafted."""
-
-    def text(self, file: Path | str, *, name: str = "", purpose: str = "", epsilon: float | None = None) -> str:
-        """Render the job as TOML for editing. `file` is the path that it will be saved under.
-
-        With `epsilon`, the job is differentially private. Its ranges and categories must then be public knowledge.
-        Raises `FindingError` for a finding that the draft was not told to accept.
-        """
-        with accepting(self.accepted):
-            require_accepted(self.job.plan(is_private=epsilon is not None).notes)
-        label = f"the risk of {self.job.event}" if self.job.event else self.job.label.name
-        return self.job.text(
-            source=self.source,
-            out=str(file),
-            name=name or f"Predict {label}",
-            purpose=purpose or f"to predict {label}",
-            epsilon=epsilon,
-        )
+from node.api.datasets.column_names import check_draft_header
+from node.api.datasets.local_data import file_or_data_set
+from node.api.errors import InvalidArgument
+from node.api.session import Progress, Session, run_in_thread
+from node.api.tables import find_schema
+from node.app.authoring.drafts.job import JobDraft, draft_from_rows, draft_from_schema
+from node.app.authoring.drafts.series import SeriesOptions
+from node.learning.spec.families import DRAFTABLE, LINEAR, TABULAR
+from node.tables import file_source
 
 
-@dataclass(frozen=True, slots=True)
-class Tried:
-    """The result of a local-only dry run."""
-
-    terms: training.JobTerms
-    trial: "Trial"
-    secure: bool | Literal["auto"] = False
-    """Whether updates would be masked; "auto" if that depends on the network."""
-    minimum: int | None = None
-    """The job's `minimum`; None if it depends on the network."""
-    bits: int = 32
-    """The width of an update's values, in the smallest network that suits the job."""
+async def draft_job(
+    session: Session,
+    table: Path | str | None,
+    schema: str,
+    label: str,
+    event: str | None,
+    model: str | None,
+    series: SeriesOptions,
+    hints: Sequence[str],
+    progress: Progress,
+) -> tuple[str, JobDraft]:
+    """The name of the source, and the draft. See `Jobs.draft`."""
+    if model not in (None, *DRAFTABLE):
+        names = ", ".join(f'"{name}"' for name in DRAFTABLE)
+        raise InvalidArgument(f"model must be {names} or None, not {model!r}")
+    family = TABULAR if model is None else DRAFTABLE[model]
+    if table is None:
+        source, columns = await find_schema(session, schema)
+        drafted = draft_from_schema(source, columns, label, event, family=family, series=series)
+    else:
+        async with file_or_data_set(session, table, shows_rows=False) as path:
+            await run_in_thread(lambda: check_draft_header(session, table, path, hints))
+            size = await run_in_thread(lambda: file_source(path).size_bytes)
+            drafted = await run_in_thread(
+                lambda: draft_from_rows(
+                    path,
+                    label,
+                    event=event,
+                    family=family,
+                    series=series,
+                    read_as=hints,
+                    progress=lambda done: progress(done, size),
+                )
+            )
+        progress(size, size)
+        source = path.name
+    return source, replace(drafted, protocol=await session.known_protocol(), is_linear=model == LINEAR)

@@ -12,7 +12,7 @@ from node.app.authoring.files.jobfile import JobFile
 from node.app.jobs.terms import site_argument_notes
 from node.app.tasks.allowlist import command_notes, local_learner
 from node.base.findings.acceptance import require_accepted
-from node.base.ml.precision import zeros_warnings
+from node.base.ml.precision import as_prediction, zeros_warnings
 from node.base.read_hints import describe_inapplicable
 from node.engine.training.algorithms.averaging_check import averaging_warnings
 from node.learning.evaluation.dry_run import Trial, try_job
@@ -65,6 +65,8 @@ async def dry_run(
                     learner, terms.recipe, path, terms.rounds, show, limit, hints, terms.exponent
                 )
             )
+    if limit is not None:
+        trial = replace(trial, notes=tuple(map(as_prediction, trial.notes)))
     warnings = await run_in_thread(lambda: averaging_warnings(trial.statistics))
     proposal = job.check(file)
     bits = proposal.bits_for(trial.update_values)

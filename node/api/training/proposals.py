@@ -1,6 +1,6 @@
 """Proposes a training job: turns a job file into one transaction of the `training` contract.
 
-`lepton job propose` calls `Jobs.propose`, which reads the file and takes three steps:
+`lepton job propose` calls `Jobs.propose`, which reads the file. `propose_file` then takes three steps:
 
 1. `for_network` resolves the job for this network's members and protocol version, and checks that they support it.
 2. `ready_to_propose` builds a program's initial model, and stages the files that the participants will fetch.
@@ -37,7 +37,7 @@ from node.app.authoring.files.pooled_metrics import upgrade_note
 from node.app.authoring.files.program_table import names_local_file
 from node.app.authoring.files.script_features import compatibility_note, require_protocol
 from node.app.folder.settings import Folder
-from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, stage
+from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, ready_to_propose, stage
 from node.base.findings.acceptance import require_accepted
 from node.edge.rpc import Outcome
 from node.learning.spec.job import JobSpec
@@ -56,6 +56,16 @@ class Prepared:
     job: dict[str, Any]
     start: bytes | None = None
     files: Sequence[Path] = ()
+
+
+async def propose_file(session: Session, job: JobFile, file: Path, environment: Path | str) -> Outcome:
+    """See `Jobs.propose`. `job` was read from `file`."""
+    proposal, protocol = await for_network(session, job, file)
+    folder = Folder(session.folder)
+    terms = await run_in_thread(
+        lambda: ready_to_propose(proposal.terms, folder, file.parent, protocol=protocol, environment=environment)
+    )
+    return await publish(session, replace(proposal, terms=terms), protocol)
 
 
 def prepare(

@@ -19,7 +19,7 @@ def space_notes(job: JobView, keep: int) -> tuple[str, ...]:
     if declared_bytes(job) < NOTABLE_MODEL_BYTES_MIN:
         return ()
     needs = footprint(job, keep)
-    note = Message.note(
+    note = Message.finding(
         "job-footprint",
         "This job needs about {disk} of disk space here. Its traffic in each direction is about {traffic} per round, "
         "or {total} for all rounds.",
@@ -29,7 +29,7 @@ def space_notes(job: JobView, keep: int) -> tuple[str, ...]:
     )
     if not JobSpec.of(job).claims_start:
         return (note,)
-    start = Message.note(
+    start = Message.finding(
         "job-start-traffic",
         "Before the first round, {proposer} also sends each other participant the initial model, which has {size}.",
         proposer=job.proposer,

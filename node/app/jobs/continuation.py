@@ -5,7 +5,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from node.app.authoring.files.job_proposal import JobFileError
+from node.app.authoring.files.job_proposal import JobFileError, JobProposal
+from node.app.authoring.files.protection_tables import default_minimum
 from node.app.authoring.files.tree_job import sums_of
 from node.app.consent.entries.job_claims import has_foreign_files
 from node.app.folder.program_files import shared_store
@@ -15,6 +16,8 @@ from node.app.jobs.proposal import stage, start_version
 from node.app.jobs.stored_model import require_intact, require_job_model
 from node.base.buffers.mapped import read_or_map
 from node.base.errors import ExplainedError
+from node.base.limits import MAX_UPDATE_DEFAULT
+from node.base.messages import Message
 from node.base.ml.selection import right_direction
 from node.base.sandbox.extra_files import ExtraFileError, ExtraFiles
 from node.base.types import Digest, OrgId
@@ -27,7 +30,8 @@ from node.learning.spec.modelfile import open_forest, optimizer_digest, start_of
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.settings import Start
 from node.learning.spec.trees import Trees
-from node.ledger.contracts.training import JobOptions, JobTerms
+from node.ledger.contracts.training import AGGREGATION_SINCE, JobOptions, JobTerms
+from node.ledger.contracts.training.aggregation import BILLION
 from node.ledger.contracts.training.types import ROUNDS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ledger.protocol import LATEST
@@ -110,6 +114,34 @@ def continued_options(job: Mapping[str, Any], folder: Folder, warn: Callable[[st
     return replace(options, server_optimizer=replace(options.server_optimizer, start=digest))
 
 
+def with_masks_for(proposal: JobProposal, count_before: int, protocol: int, warn: Callable[[str], None]) -> JobProposal:
+    """Fit a continued job's masks and `minimum` to its participants. The earlier job had `count_before`."""
+    terms, options = proposal.terms, proposal.options
+    count, aggregation = len(terms.participants), options.aggregation
+    if JobSpec.parse(terms.recipe).family.is_exact:
+        return proposal
+    has_terms_for_masks = aggregation.bits != 8 and protocol >= AGGREGATION_SINCE
+    if count_before < SECURE_MINIMUM <= count and has_terms_for_masks and not aggregation.is_robust:
+        max_update = aggregation.max_update_billionths or round(MAX_UPDATE_DEFAULT * BILLION)
+        bits = 32 if aggregation.bits == 24 else aggregation.bits
+        aggregation = replace(aggregation, secure=True, bits=bits, max_update_billionths=max_update)
+        options = replace(options, aggregation=aggregation, start_with=None)
+        warn(
+            Message.finding(
+                "masks-added", "The new job has {count} participants, so its updates are masked.", count=count
+            )
+        )
+        return JobProposal(replace(terms, minimum=default_minimum(aggregation, count)), options)
+    if not aggregation.secure or terms.minimum <= count:
+        return proposal
+    if count < SECURE_MINIMUM:
+        max_update = 0 if options.privacy_cost is None else aggregation.max_update_billionths
+        aggregation = replace(aggregation, secure=False, bits=32, max_update_billionths=max_update)
+        options = replace(options, aggregation=aggregation, pooled_metrics=())
+        warn(_too_few_for_masks("updates"))
+    return JobProposal(replace(terms, minimum=default_minimum(aggregation, count)), options)
+
+
 def stage_program(job: Mapping[str, Any], folder: Folder, warn: Callable[[str], None]) -> None:
     """Store the source and shared files of another member's job, which this member serves for the continued one.
 
@@ -143,7 +175,7 @@ def _with_more_trees(
         raise ContinuationError(f"rounds must be from 1 to {ESTIMATORS_MAX:,} for trees, not {rounds}")
     count = len(terms.participants)
     if count < SECURE_MINIMUM <= terms.minimum:
-        warn(f"The new job's histograms are not masked, because that needs {SECURE_MINIMUM} participants.")
+        warn(_too_few_for_masks("histograms"))
     model = recipe.model.model_copy(update={"n_estimators": rounds or recipe.model.n_estimators})
     recipe = recipe.model_copy(update={"model": model})
     try:
@@ -151,6 +183,11 @@ def _with_more_trees(
     except ValueError as error:
         raise JobFileError(str(error)) from error
     return replace(terms, rounds=sums, minimum=count, recipe=canonical_json(recipe.model_dump()))
+
+
+def _too_few_for_masks(sent: str) -> str:
+    template = "The new job's {sent} are not masked, because that needs {count} participants."
+    return Message.finding("masks-ruled-out", template, sent=sent, count=SECURE_MINIMUM)
 
 
 def participants_after(

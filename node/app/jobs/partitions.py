@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.learning.spec.job import JobSpec
@@ -25,12 +26,17 @@ def partition_notes(state: StateReader, job: JobView, org: OrgId) -> tuple[str, 
     for earlier in jobs_of(view(state, TRAINING.name), org):
         is_continued = earlier.result is not None and earlier.result.model.hex() == start.sha256
         if is_continued and _partition(earlier, org) != _partition(job, org):
-            return (
-                f"your Flower app had {_partition(earlier, org)} in job {earlier.id.hex()[:16]}, and gets "
-                f"{_partition(job, org)} in this one. If it selects rows by partition, it may train on rows that were "
-                "held out, and validate on rows that the model has seen. To keep the partitions, the job must be "
-                f"proposed to {', '.join(_proposed(earlier))}",
+            finding = Message.finding(
+                "partition-changed",
+                "your Flower app had {before} in job {job}, and gets {now} in this one. If it selects rows by "
+                "partition, it may train on rows that were held out, and validate on rows that the model has seen. To "
+                "keep the partitions, the job must be proposed to {members}",
+                before=_partition(earlier, org),
+                job=earlier.id.hex()[:16],
+                now=_partition(job, org),
+                members=", ".join(_proposed(earlier)),
             )
+            return (finding,)
     return ()
 
 

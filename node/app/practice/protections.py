@@ -28,7 +28,7 @@ class Protections:
 
 
 def protect(scenario: Scenario, options: Protections) -> Scenario:
-    """Return the scenario with these options. Built-in scenarios default to `secure = "auto"`."""
+    """Return the scenario with these options."""
     is_builtin = scenario.folder.parent == SCENARIOS
     # The private settings would silently replace a model that cannot be private with another one.
     if is_builtin and options.epsilon is not None and scenario.spec.family.supports(Feature.PRIVACY):
@@ -38,7 +38,7 @@ def protect(scenario: Scenario, options: Protections) -> Scenario:
         settings["privacy"] = {**settings.get("privacy", {}), "epsilon": options.epsilon}
         settings.pop("patience", None)
         scenario = _with_fixed_categories(scenario)
-    aggregation = ({"secure": "auto"} if is_builtin else {}) | settings.get("aggregation", {})
+    aggregation = dict(settings.get("aggregation", {}))
     if options.secure is not None:
         aggregation["secure"] = options.secure
     if options.rule is not None:

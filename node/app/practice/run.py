@@ -9,6 +9,7 @@ from node.app.authoring.files.jobfile import read_proposal
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.settings import Folder
 from node.app.jobs.failing import fails_everywhere, is_failing
+from node.app.jobs.masks import UNMASKED
 from node.app.jobs.proposal import ready_to_propose
 from node.app.jobs.protections import TOPICS
 from node.app.jobs.terms import describe_weights
@@ -16,6 +17,8 @@ from node.app.practice.plan import Share
 from node.app.practice.processes import LOG, ClusterError, ProcessCluster
 from node.app.practice.screen import Screen, counted, short_path
 from node.app.tasks.allowlist import Programs
+from node.base.findings.acceptance import accepting
+from node.base.messages import has_code
 from node.base.types import Digest
 from node.edge.rpc import DaemonRefused, DaemonUnreachable, OperatorClient, Outcome
 from node.edge.rpc.shapes import JobSummary, Status
@@ -70,8 +73,9 @@ async def propose_and_approve(
     async with cluster.client(shares[0].org) as client:
         details = await client.job(proposed.transaction)
     protections, unit = details["protections"], details["privacy_unit"] or ""
-    for note in proposal.notes if not proposal.aggregation.secure else ():
-        screen.say(note)
+    for note in proposal.notes:
+        if not has_code(note, "masks-ruled-out"):
+            screen.detail(note)
     disclosures = ("learned",) if JobSpec.lenient(terms.recipe).family.sums_histograms else ()
     topics = ("secure", "robust", "privacy", *disclosures)
     screen.notes("Protections:", [(TOPICS[topic], protections[topic]) for topic in topics], is_detail=True)
@@ -104,9 +108,11 @@ def _data_notes(shares: list[Share], approvals: list[Outcome]) -> list[tuple[str
 async def _approve(cluster: ProcessCluster, share: Share, job: bytes, unit: str) -> Outcome:
     async with cluster.client(share.org) as client:
         try:
-            return await client.approve(
-                job, str(share.train.relative_to(cluster.folder(share.org))), read_as=share.read_as, unit=unit
-            )
+            # The user runs every member, so masks would hide nothing.
+            with accepting([UNMASKED]):
+                return await client.approve(
+                    job, str(share.train.relative_to(cluster.folder(share.org))), read_as=share.read_as, unit=unit
+                )
         except DaemonRefused as error:
             raise ClusterError(f"{share.org} could not approve the job: {error}") from error
 

@@ -5,10 +5,104 @@ from typing import Final
 from node.base.findings.declaration import Declaration, Outcome
 
 DECLARED: Final = (
-    Declaration("job-protects-rows", Outcome.INFORMS, "TODO"),
-    Declaration("keep-until", Outcome.REPAIRS, "TODO"),
-    Declaration("private-weights-clipped", Outcome.INFORMS, "TODO"),
-    Declaration("units-may-differ", Outcome.INFORMS, "TODO"),
-    Declaration("update-clipped", Outcome.INFORMS, "TODO"),
-    Declaration("zeros-get-noise", Outcome.INFORMS, "TODO"),
+    Declaration(
+        "delta-too-large",
+        Outcome.INFORMS,
+        "A private job's δ is at least 1 / rows, which permits revealing whole rows. One row could trigger this, so "
+        "it does not stop the approval. Ask for a smaller `delta`.",
+    ),
+    Declaration("earlier-outputs-deleted", Outcome.REPAIRS, "The files of an earlier attempt to approve were deleted."),
+    Declaration("job-device", Outcome.DETAIL, "The device on which the job runs at this member."),
+    Declaration("job-footprint", Outcome.DETAIL, "A large job's disk space and traffic. The review's summary has it."),
+    Declaration("job-on-dask", Outcome.INFORMS, "The job runs on this member's Dask cluster, which sees the rows."),
+    Declaration(
+        "job-protects-rows",
+        Outcome.INFORMS,
+        "A private job protects single rows, but ids repeat in the table. One row could trigger this, so only the "
+        "owner is told. Ask for a job with `unit` in `[privacy]`.",
+    ),
+    Declaration("job-start-traffic", Outcome.DETAIL, "The size of the initial model that the proposer sends."),
+    Declaration("keep-until", Outcome.REPAIRS, "Members delete the files of a job or study after its `keep_until`."),
+    Declaration(
+        "masks-added",
+        Outcome.REPAIRS,
+        "A continued job has grown to three participants, so it gets secure aggregation.",
+    ),
+    Declaration(
+        "masks-ruled-out",
+        Outcome.INFORMS,
+        "A setting, or the number of participants, leaves a proposed job without secure aggregation. Its approvers "
+        "decide whether that is acceptable.",
+    ),
+    Declaration(
+        "max-update-too-low",
+        Outcome.STOPS,
+        "`job check` found changes above `max_update`, which a secure or private job would clip. Raise `max_update`, "
+        "or lower the learning rate.",
+    ),
+    Declaration(
+        "model-may-outgrow-limit",
+        Outcome.INFORMS,
+        "Open columns enlarge the model when the job starts. If it then exceeds `egress.values_max`, this member stays "
+        "out of the job.",
+    ),
+    Declaration(
+        "partition-changed",
+        Outcome.STOPS,
+        "A continued Flower app gets another partition, so it may validate on rows that the model has seen. Ask for "
+        "a job with the earlier participants.",
+    ),
+    Declaration("privacy-terms-invalid", Outcome.REFUSES, "A job's privacy terms contradict each other. Refuse it."),
+    Declaration(
+        "private-weights-clipped",
+        Outcome.INFORMS,
+        "Private training clips most gradients, which cancels their weights. That depends on the rows, so only the "
+        "owner is told. Lower the weights, or raise `max_grad_norm`.",
+    ),
+    Declaration(
+        "protection-limited",
+        Outcome.INFORMS,
+        "What a job's protection cannot do with its terms, such as hide an update between two participants.",
+    ),
+    Declaration(
+        "robust-rule-unmasked",
+        Outcome.INFORMS,
+        "A robust rule must compare the updates, so the job cannot have secure aggregation.",
+    ),
+    Declaration(
+        "scores-not-pooled",
+        Outcome.DETAIL,
+        "A job without secure aggregation cannot pool its metrics, so each member publishes a rounded score.",
+    ),
+    Declaration(
+        "units-may-differ",
+        Outcome.STOPS,
+        "A column's unit in the schema differs from the expected one, and Lepton knows no conversion. Convert the "
+        "column, or accept that both are the same unit.",
+        subject="column",
+    ),
+    Declaration(
+        "update-clipped",
+        Outcome.INFORMS,
+        "A round's update exceeded its range, and was clipped, because the round cannot wait. Raise `max_update`, or "
+        "lower the learning rate.",
+    ),
+    Declaration(
+        "update-underflows",
+        Outcome.DETAIL,
+        "Most changes of a tensor are below the resolution of a secure or private job, as in rows of an embedding "
+        "that barely train. If the model does not learn, raise the learning rate.",
+    ),
+    Declaration(
+        "updates-unmasked",
+        Outcome.STOPS,
+        "A job has three or more participants, but neither secure aggregation nor a robust rule, so they see parts of "
+        "each other's updates. Ask for a job with `secure = true`.",
+    ),
+    Declaration(
+        "zeros-get-noise",
+        Outcome.STOPS,
+        "`job check` found pruned weights, to which 12-bit or 16-bit updates would add noise. Set `bits = 32`, or "
+        "prune the model again before each use.",
+    ),
 )

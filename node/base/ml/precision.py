@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.base.limits import MAX_UPDATE_DEFAULT
-from node.base.messages import Message
+from node.base.messages import Message, has_code, without_label
 from node.base.ml import kernels
 from node.base.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from node.base.ml.vectors import Vector, window
@@ -84,11 +84,23 @@ def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tup
         # The default resolves ordinary training, and a lower limit would clip the tensors that change most.
         if max_update > MAX_UPDATE_DEFAULT and not any(tensor.clipped for tensor in report):
             remedy += f", or bring max_update = {max_update:g} closer to its default of {MAX_UPDATE_DEFAULT:g}"
-        notes.append(
-            f"Changes are below the finest resolution, {_step(max_update):.2g}, in {counts}. That is harmless for "
-            f"values that barely train, such as unused embedding rows. If the model does not learn, {remedy}."
+        note = Message.finding(
+            "update-underflows",
+            "Changes are below the finest resolution, {step:.2g}, in {tensors}. That is harmless for values that "
+            "barely train, such as unused embedding rows. If the model does not learn, {remedy}.",
+            step=_step(max_update),
+            tensors=counts,
+            remedy=remedy,
         )
+        notes.append(note)
     return tuple(notes)
+
+
+def as_prediction(note: str) -> str:
+    """In a dry run with a `max_update`, clipping stops the check. In a running job, a round cannot wait."""
+    if not has_code(note, CLIPPED_CODE):
+        return note
+    return Message.finding("max-update-too-low", "{clipping}", clipping=without_label(note))
 
 
 def range_warnings(report: Sequence[TensorPrecision], limit: float, *, is_first_round: bool) -> list[str]:
@@ -103,9 +115,8 @@ def zeros_warnings(tensors: Sequence[str], bits: int) -> list[str]:
     more = len(tensors) - TENSORS_NAMED_MAX
     warning = Message.finding(
         "zeros-get-noise",
-        "training leaves exact zeros in {tensors}, as pruning and an embedding's padding row do. This job's "
-        "{bits}-bit updates would add a little noise to them. If they must stay zero, set them to zero again before "
-        "each use of the model, or set bits = 32 in the job's [aggregation] table.",
+        "training leaves exact zeros in {tensors}, as pruning does. This job's {bits}-bit updates would add a little "
+        "noise to them. To keep them zero, set bits = 32 in the job's [aggregation] table.",
         tensors=", ".join(tensors[:TENSORS_NAMED_MAX]) + (f" and {more} more" if more > 0 else ""),
         bits=bits,
     )

@@ -12,7 +12,6 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemaining
 
 from node.api.jobs import Tried
 from node.app.authoring.files.job_forms import form_of
-from node.app.authoring.files.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.app.text.disclosures import LEARN_HISTOGRAMS
 from node.app.text.terminal import text_column
 from node.app.text.units import counted
@@ -273,7 +272,7 @@ def _values(trial: "Trial", bits: int = FULL_BITS) -> str:
 def _update_row(trial: "Trial", secure: bool | Literal["auto"], bits: int) -> tuple[str, str]:
     masking = {
         True: "masked by secure aggregation, so that only sums can be read",
-        "auto": f"masked by secure aggregation if the job has {AUTO_PARTICIPANTS_MIN} or more participants",
+        "auto": f"masked by secure aggregation if the job has {SECURE_MINIMUM} or more participants",
         False: "not masked, because secure aggregation is off",
     }[secure]
     update = "update" if trial.without_noise is None else "update with noise"
@@ -328,7 +327,7 @@ def _policy_rows(recipe: bytes, secure: bool | Literal["auto"], minimum: int | N
         budget += ", and have no unit"
     limits = [epsilon, units, f"contributors_min above {minimum or 'the minimum per round'} blocks the job"]
     if secure is not True:
-        condition = f" if it has fewer than {AUTO_PARTICIPANTS_MIN} participants" if secure else ""
+        condition = f" if it has fewer than {SECURE_MINIMUM} participants" if secure else ""
         limits.insert(0, f"require_secure blocks the job{condition}")
     return [("privacy budget", budget), *(("[egress] limits", limit) for limit in limits)]
 

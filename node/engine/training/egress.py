@@ -10,6 +10,7 @@ from typing import assert_never
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.query import Query
 from node.base.limits import MASKING_SITES_MIN
+from node.base.messages import Message
 from node.base.ml.accounting import epsilon_of
 from node.base.ml.ports import LearnerError
 from node.core.permits import EgressPolicy, Exposure
@@ -78,10 +79,13 @@ def growth_warnings(policy: EgressPolicy, job: JobView) -> tuple[str, ...]:
     exposure = job_exposure(job)
     if policy.values_max is None or not exposure.has_open_columns or exposure.sums_histograms:
         return ()
-    return (
-        f"the job's open columns make its model larger in round 0; if it then exceeds egress.values_max = "
-        f"{policy.values_max:,}, this member stays out of the job",
+    finding = Message.finding(
+        "model-may-outgrow-limit",
+        "the job's open columns make its model larger in round 0; if it then exceeds egress.values_max = {limit:,}, "
+        "this member stays out of the job",
+        limit=policy.values_max,
     )
+    return (finding,)
 
 
 def _described(policy: EgressPolicy, exposure: Exposure, values: int, work: str) -> list[str]:

@@ -43,8 +43,8 @@ from node.learning.training.validation import evaluate_network
 from node.ledger.contracts.training.leaves import LEAF_VALUES
 
 _BLOCK_VALUES: Final = 1 << 18
-_ZEROS_MIN: Final = 4
-"""A large random tensor has one or two by chance."""
+_ZEROS_SHARE_MIN: Final = 0.1
+"""A matrix with this share of zeros counts as pruned. An embedding's padding row is far less."""
 _SUSPECT_ROWS_MIN: Final = 10
 _SUSPECT_SPAN_MIN: Final = 0.25
 """The logits of a barely trained model can lie between 0 and 1 too, but they are all alike."""
@@ -159,7 +159,7 @@ def _squared_changes(preprocessing: Preprocessing, base: Vector, new: Vector) ->
 
 
 def _tensors_with_zeros(preprocessing: Preprocessing, changed: Container[str], trained: bytes) -> tuple[str, ...]:
-    """The weight matrices that training has changed, but has left with exact zeros."""
+    """The weight matrices that training has changed, but has left with many exact zeros."""
     after = np.frombuffer(trained, "<f4")
     names = []
     stop = 0
@@ -169,7 +169,7 @@ def _tensors_with_zeros(preprocessing: Preprocessing, changed: Container[str], t
         if len(tensor.shape) < 2 or tensor.length < LEAF_VALUES or tensor.name.endswith(BUFFER_SUFFIX):
             continue
         zeros = tensor.length - np.count_nonzero(after[at])
-        if zeros >= _ZEROS_MIN and tensor.name in changed:
+        if zeros >= _ZEROS_SHARE_MIN * tensor.length and tensor.name in changed:
             names.append(tensor.name)
     return tuple(names)
 

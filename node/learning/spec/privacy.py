@@ -5,6 +5,7 @@ from decimal import Context, Decimal
 from typing import Final
 
 from node.base.limits import GROUP_IDS
+from node.base.messages import Message
 from node.base.read_hints import CELLWISE
 from node.learning.spec.columns import Numeric
 from node.learning.spec.job import JobSpec
@@ -72,7 +73,14 @@ def delta_warnings(recipe: bytes, count: int) -> tuple[str, ...]:
         return ()
     noun = counted_noun(privacy.unit)
     whole = "whole rows" if privacy.unit is None else f"all the rows of some {noun}"
-    return (
-        f"delta = {privacy.delta:g} is too large for {count:,} {noun}: such a guarantee permits revealing {whole}. "
-        f"Use a job whose [privacy] delta is well below 1 / {noun} ({1 / count:.2g}).",
+    finding = Message.finding(
+        "delta-too-large",
+        "delta = {delta:g} is too large for {count:,} {noun}: such a guarantee permits revealing {whole}. Use a job "
+        "whose [privacy] delta is well below 1 / {noun} ({limit:.2g}).",
+        delta=privacy.delta,
+        count=count,
+        noun=noun,
+        whole=whole,
+        limit=1 / count,
     )
+    return (finding,)

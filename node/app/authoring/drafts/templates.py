@@ -46,7 +46,7 @@ SERIES_COMMENTS = {
 
 AGGREGATION = """\
 [aggregation]
-secure = "auto"    # members see only the sum of the updates; "auto" means with 4 or more participants
+secure = "auto"    # members see only the sum of the updates; "auto" means with 3 or more participants
 # rule = "trimmed_mean"    # tolerates malicious updates, but turns secure aggregation off
 # bits = 32    # full precision. By default, a secure model above 10 MB sends 12 bits for each value
 # momentum = 0.5    # server momentum (FedAvgM)

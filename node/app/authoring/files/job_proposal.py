@@ -47,7 +47,7 @@ class JobProposal:
     options: JobOptions
     """`call` sets those that follow from the recipe, and the size and hash of the leaves."""
     notes: tuple[str, ...] = ()
-    """Explanations for the proposer, such as how `secure = "auto"` was resolved."""
+    """Explanations for the proposer, such as why the job has no masks."""
     large_model_bits: int | None = None
     """The width that replaces the aggregation's if the model is large. A program's size is known only later."""
 

@@ -33,6 +33,7 @@ from node.base.config_files import parse_json, read_config
 from node.base.errors import describe_errors
 from node.base.file_limits import OversizedError
 from node.base.limits import MAX_UPDATE_DEFAULT
+from node.base.messages import Message
 from node.base.ml.selection import direction_problem
 from node.base.output_links import require_no_output_link
 from node.base.sandbox.bundle import BundleError
@@ -65,6 +66,7 @@ from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 DEADLINE_MS: Final = 5_000
 """The default for `deadline_ms`."""
+_ROBUST_PARTICIPANTS_MIN: Final = 4
 _REQUIRED: Final = ("name", "purpose", "rounds", "recipe")
 
 Warn = Callable[[str], None]
@@ -107,8 +109,8 @@ class JobFile(StrictModel):
     minimum: int | None = Field(default=None, ge=1, le=PARTICIPANTS_MAX)
     """The minimum number of contributors per round. `--minimum` overrides it.
 
-    Default: half of the participants, but at least two if there are two; in secure and robust jobs, more than two
-    thirds. Trees need all.
+    Default: more than two thirds of the participants in secure and robust jobs; otherwise half, but at least two if
+    there are two. Trees need all.
     """
     start_with: int | None = Field(default=None, ge=START_WITH_MIN, le=PARTICIPANTS_MAX)
     """The number of approvals with which the proposer may start the job without the others. Default: all must approve.
@@ -182,7 +184,7 @@ class JobFile(StrictModel):
         for setting, value in (("minimum", self.minimum), ("start_with", self.start_with)):
             if value not in (None, count):
                 self.family.require(Feature.DROPOUTS, ValueError, setting=setting, value=value, count=count)
-        if self.aggregation.declines_masks and count >= SECURE_MINIMUM:
+        if self.aggregation.secure is False and count >= SECURE_MINIMUM:
             self.family.require(Feature.UNMASKED, ValueError, count=SECURE_MINIMUM)
         if self.family.is_exact and self.aggregation.secure is True and count < SECURE_MINIMUM:
             sent = "histograms" if self.family.sums_histograms else "sums"
@@ -229,9 +231,18 @@ class JobFile(StrictModel):
     @property
     def update_limit(self) -> float | None:
         """The limit on each value's change that the job has in a large enough network; None if it has none."""
-        table = self.aggregation
-        may_be_secure = table.secure is not False and not table.conflict
-        return table.update_limit if may_be_secure or self.privacy is not None else None
+        count = len(set(self.participants)) or PARTICIPANTS_MAX
+        if self.is_secure(count) or self.privacy is not None:
+            return self.aggregation.update_limit
+        return None
+
+    def is_secure(self, count: int, protocol: int = PROTOCOL_VERSION) -> bool:
+        """Whether the job has secure aggregation with `count` participants."""
+        if self.aggregation.secure != "auto":
+            return self.aggregation.secure is True
+        if count < SECURE_MINIMUM or protocol < AGGREGATION_SINCE:
+            return False
+        return not self.aggregation.why_unmasked(self.minimum, self.start_with)
 
     def terms(self, file: Path, count: int = 1) -> JobTerms:
         """The basic terms, without aggregation, in a network of `count` members. Raises `JobFileError`, `LearnerError`.
@@ -280,11 +291,11 @@ class JobFile(StrictModel):
         about = self.about.terms(self.keep_until)
         if self.family.is_exact:
             return JobProposal(terms, replace(exact_options(count), about=about), notes)
-        secure, reason = self.aggregation.resolve_secure(count, self.minimum, supported=protocol >= AGGREGATION_SINCE)
+        secure = self.is_secure(count, protocol)
         aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
         if aggregation.is_robust and JobSpec.lenient(terms.recipe).sums:
             raise JobFileError(f"{file}: {NOT_ROBUST}")
-        terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
+        terms = replace(terms, minimum=self._minimum(aggregation, count))
         cost = None if self.privacy is None else self.privacy.cost
         given = {name: getattr(self, name) for name in FILE_TERMS} | {"server_optimizer": self.aggregation.optimizer}
         with _blaming(file):
@@ -298,7 +309,31 @@ class JobFile(StrictModel):
         if refusal is not None:
             raise JobFileError(f"{file}: {refusal.reason}")
         large_model_bits = self.aggregation.large_model_bits(count) if secure and cost is None else None
-        return JobProposal(terms, options, (*notes, *filter(None, (reason, pooling))), large_model_bits)
+        if not secure:
+            notes += self._mask_notes(count, protocol)
+        return JobProposal(terms, options, (*notes, *filter(None, [pooling])), large_model_bits)
+
+    def _minimum(self, aggregation: Aggregation, count: int) -> int:
+        if self.minimum is not None:
+            return self.minimum
+        minimum = tables.default_minimum(aggregation, count)
+        if aggregation.secure and self.aggregation.secure == "auto" and self.start_with is not None:
+            # Masks that nobody asked for must not rule out an early start.
+            return min(minimum, self.start_with)
+        return minimum
+
+    def _mask_notes(self, count: int, protocol: int) -> tuple[str, ...]:
+        """Why a job has no masks although it has enough participants. A robust rule is the proposer's own choice."""
+        if count < SECURE_MINIMUM or self.aggregation.rule != "fedavg":
+            return ()
+        if protocol < AGGREGATION_SINCE:
+            return (f"Updates are not masked, because secure aggregation {tables.UPGRADE}",)
+        note = Message.finding(
+            "masks-ruled-out",
+            "updates are not masked, because the job has {setting}. Each participant must accept that to approve it",
+            setting=self.aggregation.why_unmasked(self.minimum, self.start_with),
+        )
+        return (note,)
 
     def check(self, file: Path) -> JobProposal:
         """The proposal to a network whose size suits the job. Raises `JobFileError` if there is no such network.
@@ -307,9 +342,10 @@ class JobFile(StrictModel):
         """
         # The smallest sufficient size: in a larger network, a robust rule's default needs a higher minimum.
         faulty, start_with = self.aggregation.max_byzantine or 0, self.start_with or 0
-        count = min(max(tables.AUTO_PARTICIPANTS_MIN, self.minimum or 0, 3 * faulty + 1, start_with), PARTICIPANTS_MAX)
+        count = min(max(_ROBUST_PARTICIPANTS_MIN, self.minimum or 0, 3 * faulty + 1, start_with), PARTICIPANTS_MAX)
         if self.family.is_exact:
-            count = self.minimum or start_with or SECURE_MINIMUM - self.aggregation.declines_masks
+            fewest = SECURE_MINIMUM - 1 if self.aggregation.secure is False else SECURE_MINIMUM
+            count = self.minimum or start_with or fewest
         # The default minimum grows with the network, so only the real proposal can tell whether it is too high.
         is_undecided = not self.participants and self.minimum is None and start_with < count
         job = self.model_copy(update={"start_with": None}) if is_undecided else self

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from node.base.messages import Message
 from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import POOLING_SINCE, Aggregation, JobOptions, JobTerms
@@ -20,7 +21,7 @@ def resolve_pooling(names: Sequence[str], terms: JobTerms, secure: bool, protoco
     if not spec.claims_program and (unknown := [name for name in metrics if name not in known]):
         raise ValueError(f"pooled_metrics lists {unknown[0]}, but this job's metrics are {', '.join(known)}")
     if not secure:
-        return (), _off_because("the job is not secure")
+        return (), Message.finding("scores-not-pooled", "{text}", text=_off_because("the job is not secure"))
     if protocol < POOLING_SINCE:
         return (), upgrade_note()
     return metrics, ""

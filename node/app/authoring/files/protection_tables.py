@@ -22,8 +22,6 @@ from node.ledger.contracts.training.aggregation import OptimizerTerm
 from node.ledger.contracts.training.types import WEIGHT_CAP_PERMILLE_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
-AUTO_PARTICIPANTS_MIN: Final = 4
-"""With fewer participants, a secure job could not tolerate a dropout."""
 FULL_WIDTH_VALUES_MAX: Final = 2_500_000
 """10 MB in float32. A secure job with a larger model defaults to narrow updates."""
 TWELVE_BITS_PARTICIPANTS_MAX: Final = 16
@@ -41,10 +39,11 @@ _GENERAL_SETTINGS: Final = ("secure", "rule", "max_byzantine", "bits", "max_upda
 class AggregationTable(StrictModel):
     """The `[aggregation]` table. A mistyped, misplaced or incompatible setting is an error."""
 
-    secure: bool | Literal["auto"] = False
-    """Secure aggregation. `"auto"` is on with 4 or more participants, unless another setting rules it out.
+    secure: bool | Literal["auto"] = "auto"
+    """Secure aggregation. `"auto"` is on with 3 or more participants, unless another setting rules it out.
 
-    Needs a `minimum` of at least 3, and excludes robust rules and `bits = 8`.
+    Needs a `minimum` and a `start_with` of at least 3, and excludes robust rules and `bits = 8`. If a job of 3 or more
+    has neither masks nor a robust rule, each participant must approve it with `--accept updates-unmasked`.
     """
     rule: Literal["fedavg", "trimmed_mean", "median"] = "fedavg"
     """How updates are combined. `trimmed_mean` and `median` are robust rules."""
@@ -157,11 +156,6 @@ class AggregationTable(StrictModel):
         return math.ceil(math.log2(max(self.update_limit, MAX_UPDATE_DEFAULT)))
 
     @property
-    def declines_masks(self) -> bool:
-        """Whether the file says `secure = false`. An exact job is masked by default whenever that is possible."""
-        return self.secure is False and "secure" in self.model_fields_set
-
-    @property
     def conflict(self) -> str:
         """The setting that needs unmasked values, if any."""
         if self.rule != "fedavg":
@@ -174,24 +168,14 @@ class AggregationTable(StrictModel):
             return None
         return 12 if count <= TWELVE_BITS_PARTICIPANTS_MAX else 16
 
-    def resolve_secure(self, count: int, minimum: int | None, *, supported: bool) -> tuple[bool, str]:
-        """Decide whether a job of `count` participants is secure. For "auto", also return the reason.
-
-        `supported` says whether the network's protocol version has secure aggregation.
-        """
-        if isinstance(self.secure, bool):
-            return self.secure, ""
-        if self.conflict:
-            reason = f"{self.conflict} needs the values that masks hide"
-        elif count < AUTO_PARTICIPANTS_MIN:
-            reason = f"it needs {AUTO_PARTICIPANTS_MIN} participants to tolerate a dropout, and the job has {count}"
-        elif minimum is not None and minimum < SECURE_MINIMUM:
-            reason = f"it needs a minimum of {SECURE_MINIMUM} contributors, and the job's is {minimum}"
-        elif not supported:
-            reason = f"it {UPGRADE}"
-        else:
-            return True, f'secure = "auto": secure aggregation is on, because the job has {count} participants.'
-        return False, f'secure = "auto": secure aggregation is off, because {reason}.'
+    def why_unmasked(self, minimum: int | None, start_with: int | None) -> str:
+        """The setting that rules out masks, however many participants there are; empty if none does."""
+        if self.secure is False:
+            return "secure = false"
+        for name, value in (("minimum", minimum), ("start_with", start_with)):
+            if value is not None and value < SECURE_MINIMUM:
+                return f"{name} = {value}"
+        return self.conflict
 
     def terms(self, count: int, *, secure: bool, private: bool) -> Aggregation:
         """The ledger's terms for a job of `count` participants, with the defaults filled in."""
