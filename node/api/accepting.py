@@ -9,6 +9,7 @@ from node.api.session import Session
 from node.app.folder.audit_trail import ACCEPTED_EVENT
 from node.app.folder.settings import Folder
 from node.base.findings.acceptance import accepting
+from node.base.read_hints import HEADER_FINDING
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -24,6 +25,8 @@ def takes_accept(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Cor
     async def call(*arguments: P.args, **options: P.kwargs) -> T:
         owner: Any = arguments[0]
         accept: Any = options.get("accept", ())
+        if options.get("accept_header"):
+            accept = [HEADER_FINDING, *([accept] if isinstance(accept, str) else accept)]
         async with audited_accepting(owner._session, method.__qualname__.lower(), accept):
             return await method(*arguments, **options)
 

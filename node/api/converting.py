@@ -105,7 +105,7 @@ def convert_rows(
     }
     rows = open_rows(source, **options)
     for note in rows.notes:
-        session.say(note)
+        session.report(note)
     converter = Converter(rules, rows.names, {column.name: column.type for column in columns})
     for batch in rows.reread(converter.matched) if converter.matched else ():
         converter.observe(batch)

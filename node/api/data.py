@@ -3,9 +3,9 @@
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from node.api.arguments import require_none
+from node.api.accepting import takes_accept
 from node.api.converting import Converted, convert
 from node.api.data_results import (
     Erased,
@@ -17,12 +17,12 @@ from node.api.data_results import (
     Removed,
     Verified,
 )
+from node.api.datasets.addition import DoesNotFit as DoesNotFit
+from node.api.datasets.addition import add_file, add_snapshot
 from node.api.datasets.catalog import read_catalog
-from node.api.datasets.column_names import check_header
 from node.api.datasets.lineage import read_lineage, stored_version
-from node.api.datasets.registration import NewVersion, describe_version, opened_content, register_version
-from node.api.datasets.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
-from node.api.datasets.stores import local_copy
+from node.api.datasets.registration import NewVersion, describe_version
+from node.api.datasets.snapshots import as_stream, column_changes, read_origin, run_query
 from node.api.datasets.versions import (
     check_before_reading,
     permitted_holders,
@@ -34,31 +34,25 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.tables import Checked, check
-from node.app.authoring.files.checks.data import description_problems
 from node.app.consent.datasets.intermediates import intermediates
 from node.app.folder.settings import Folder
-from node.app.folder.vaults import published_columns
 from node.base.messages import Message
-from node.base.read_hints import HEADER, header_hints
+from node.base.read_hints import header_hints
 from node.edge.databases import read_query_file
 from node.edge.rpc import Outcome, topics
 from node.edge.vault import (
     DuplicateVersion,
-    Vault,
-    Version,
     redact,
     s3_endpoint,
 )
-
-if TYPE_CHECKING:
-    from node.edge.databases.snapshot import Snapshot
 
 
 class Data:
     """Data sets. Use `name` for this member's data sets and `owner/name` for others.
 
     `version` defaults to the latest. `progress` is called with the bytes processed and the total. `read_as` overrides
-    how a table is parsed, like the `--read-as` option.
+    how a table is parsed, like the `--read-as` option. `accept` names findings to go on despite; any other that stops
+    a call raises `FindingError` before anything is written. See docs/findings.md.
 
     Example::
 
@@ -113,6 +107,7 @@ class Data:
         """Return a data set's sources, descendants and current uses, as a tree. See docs/lineage.md."""
         return await read_lineage(self._session, name, version)
 
+    @takes_accept
     async def check(
         self,
         table: Path | str,
@@ -121,6 +116,7 @@ class Data:
         version: int | None = None,
         examples: int = 3,
         read_as: Sequence[str] = (),
+        accept: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Checked:
         """Validate a table against a schema, locally.
@@ -135,6 +131,7 @@ class Data:
         """
         return await check(self._session, table, schema, version, examples, read_as, progress)
 
+    @takes_accept
     async def convert(
         self,
         table: Path | str,
@@ -145,6 +142,7 @@ class Data:
         schema: str | None = None,
         version: int | None = None,
         read_as: Sequence[str] = (),
+        accept: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Converted:
         """Convert a table, or preview the conversion.
@@ -169,6 +167,7 @@ class Data:
             return await convert_data_set(self._session, str(table), options, name)
         return await convert(self._session, str(table), out, conversions, schema, version, read_as, progress)
 
+    @takes_accept
     async def add(
         self,
         path: Path | str,
@@ -181,6 +180,7 @@ class Data:
         replicas: int = 0,
         read_as: Sequence[str] = (),
         accept_header: bool = False,
+        accept: Sequence[str] = (),
         revert: bool = False,
         progress: Progress = no_progress,
     ) -> Outcome:
@@ -195,7 +195,7 @@ class Data:
             label: A short description of the data set (not the column to predict).
             purpose: What the data is for.
             place: The storage location: a folder or URL in which to store the encrypted chunks.
-            schema: A registered schema that the rows must match.
+            schema: A registered schema that the rows must match. Default: that of the latest version.
             replicas: How many other members to ask to store an encrypted replica.
             read_as: How to read a workbook, like the `--read-as` option, such as `sheet=Visits` or `visible-rows`.
             accept_header: Accept column names that resemble the rows.
@@ -208,22 +208,9 @@ class Data:
         """
         read_as = (*read_as, *header_hints(accept_header))
         new = await describe_version(self._session, name, label, purpose, place, schema, replicas)
-        vault = await self._session.vault()
-        async with (
-            local_copy(path, self._session.say) as local,
-            opened_content(self._session, local, name, read_as) as (source, notes),
-        ):
-            require_none(description_problems(label, purpose, published_columns(source.columns)))
-            for note in notes:
-                self._session.say(note)
-            if new.schema is not None:
-                checked = await self.check(local, new.schema, read_as=(*read_as, HEADER), progress=progress)
-                if checked.fit.misfits:
-                    raise DoesNotFit(redact(str(path)), checked)
-            # With an origin, only the latest version counts as a duplicate.
-            origin = b"" if revert else None
-            return (await register_version(self._session, vault, source, new, progress, origin))[1]
+        return await add_file(self._session, path, new, read_as, progress, revert=revert)
 
+    @takes_accept
     async def add_query(
         self,
         source: str,
@@ -236,6 +223,7 @@ class Data:
         schema: str | None = None,
         replicas: int = 0,
         accept_header: bool = False,
+        accept: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Outcome:
         """Run a read-only SQL query, and add its result like a table with `add`. See docs/databases.md.
@@ -257,12 +245,18 @@ class Data:
         snapshot = await run_query(self._session, source, text, progress)
         with snapshot.file:
             try:
-                return (await self._register_snapshot(vault, snapshot, source, text, new, progress, accept_header))[1]
+                _, outcome = await add_snapshot(
+                    self._session, vault, snapshot, source, text, new, progress, accept_header
+                )
             except DuplicateVersion:
                 self._session.say(f"lepton data refresh {name} now runs this query")
                 raise
+        return outcome
 
-    async def refresh(self, name: str, *, accept_header: bool = False, progress: Progress = no_progress) -> Refreshed:
+    @takes_accept
+    async def refresh(
+        self, name: str, *, accept_header: bool = False, accept: Sequence[str] = (), progress: Progress = no_progress
+    ) -> Refreshed:
         """Run the query of a data set's latest version again, and add a version if the result has changed.
 
         The new version has the same label, purpose, schema, storage location and replica holders. Approved jobs and
@@ -291,14 +285,15 @@ class Data:
             for change in changes:
                 session.say(change)
             try:
-                version, outcome = await self._register_snapshot(
-                    vault, snapshot, origin.source, origin.query, new, progress, accept_header
+                version, outcome = await add_snapshot(
+                    session, vault, snapshot, origin.source, origin.query, new, progress, accept_header
                 )
             except DuplicateVersion:
                 # Only the rows of excluded persons have changed.
                 return Refreshed(latest.number, snapshot.rows, None)
         return Refreshed(version.number, snapshot.rows, outcome, changes)
 
+    @takes_accept
     async def join(
         self,
         left: str,
@@ -313,6 +308,7 @@ class Data:
         purpose: str | None = None,
         read_as: Sequence[str] = (),
         accept_header: bool = False,
+        accept: Sequence[str] = (),
     ) -> Joined:
         """Add a data set of the rows of two that have the same id. It inherits their limits: see docs/lineage.md.
 
@@ -330,7 +326,10 @@ class Data:
         options = JoinOptions(on, first, last, (*read_as, *header_hints(accept_header)), how)
         return await join_data_sets(self._session, (left, right), options, new)
 
-    async def rebuild(self, names: Sequence[str] = (), *, relink: bool = False) -> dict[str, Joined]:
+    @takes_accept
+    async def rebuild(
+        self, names: Sequence[str] = (), *, relink: bool = False, accept: Sequence[str] = ()
+    ) -> dict[str, Joined]:
         """Repeat joins and conversions on their sources' latest versions, after confirmation. Grants cover those too.
 
         Args:
@@ -386,15 +385,22 @@ class Data:
 
         return await verify_vault(self._session, name, progress)
 
+    @takes_accept
     async def extract(
-        self, name: str, to: Path | str, *, version: int | None = None, progress: Progress = no_progress
+        self,
+        name: str,
+        to: Path | str,
+        *,
+        version: int | None = None,
+        accept: Sequence[str] = (),
+        progress: Progress = no_progress,
     ) -> Extracted:
         """Decrypt a data set into the folder `to`. Another member's needs a grant for download that is in force."""
         vault = await self._session.vault()
         records, short_name = vault.records_of(name)
         selected = records.version(short_name, version)
         vault.require_usable(selected)
-        await check_before_reading(self._session, selected)
+        await check_before_reading(self._session, selected, is_named=version is not None)
         await self._session.require_record("data-exported", **trail_fields(selected), to=Path.cwd() / to)
         files = await run_in_thread(
             lambda: vault.extract(selected, Path(to), progress_counter(progress, selected.plain_bytes))
@@ -430,36 +436,6 @@ class Data:
 
         return await erase(self._session, name)
 
-    async def _register_snapshot(
-        self,
-        vault: Vault,
-        snapshot: "Snapshot",
-        source: str,
-        query: str,
-        new: NewVersion,
-        progress: Progress,
-        accept_header: bool,
-    ) -> tuple[Version, Outcome]:
-        from node.tables import TableSource
-
-        def in_rows(done_bytes: int, total_bytes: int) -> None:
-            progress(snapshot.rows * done_bytes // total_bytes, snapshot.rows)
-
-        stream = as_stream(snapshot, new.name)
-        table = TableSource("the query's result", stream.kind, stream.plain_bytes, snapshot.file.open)
-        await run_in_thread(lambda: check_header(self._session, table, new.name, header_hints(accept_header)))
-        require_none(description_problems(new.label, new.purpose, published_columns(stream.columns)))
-        for note in (*snapshot.notes, *size_warning(stream.plain_bytes)):
-            self._session.say(note)
-        if new.schema is not None:
-            checked = await check(self._session, table, new.schema, None, 3, (), in_rows)
-            if checked.fit.misfits:
-                raise DoesNotFit(
-                    table.name, checked, Message.of("change the query, and add it with: {lepton data add}")
-                )
-        origin = Origin(source, query, new.schema, snapshot.file.digest)
-        return await register_version(self._session, vault, stream, new, in_rows, origin.to_bytes())
-
     # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> list[ListedDataSet]:
         """List this member's data sets and the network's most recent ones, with their grants and downloads.
@@ -482,11 +458,3 @@ class Data:
             }
             for data in data_sets
         ]
-
-
-class DoesNotFit(InvalidArgument):
-    """A table was not added because it doesn't match its schema. `checked` has the details."""
-
-    def __init__(self, path: Path | str, checked: Checked, advice: str = "fix it with: lepton data convert") -> None:
-        super().__init__(f"{path} does not match {checked.schema}, so nothing was added; {advice}")
-        self.checked = checked

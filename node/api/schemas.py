@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from node.api.accepting import takes_accept
 from node.api.arguments import parse_org
 from node.api.datasets.column_names import check_declared_names, check_draft_header
 from node.api.datasets.local_data import file_or_data_set
@@ -55,6 +56,7 @@ class Schemas:
     def __init__(self, session: Session) -> None:
         self._session = session
 
+    @takes_accept
     async def draft(
         self,
         table: Path | str,
@@ -62,6 +64,7 @@ class Schemas:
         name: str = "",
         read_as: Sequence[str] = (),
         accept_header: bool = False,
+        accept: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Draft:
         """Infer a schema from a file or a data set in the vault, without publishing it. `name` defaults to its stem."""
@@ -75,7 +78,7 @@ class Schemas:
             size = source.size_bytes
             rows = open_rows(source, read_as=parse_read_as(hints))
             for note in rows.notes:
-                self._session.say(note)
+                self._session.report(note)
             inferred = draft_columns(rows, lambda done: progress(done, size))
             columns = [with_written_levels(column) for column in inferred]
             progress(size, size)
@@ -84,7 +87,8 @@ class Schemas:
         async with file_or_data_set(self._session, table, shows_rows=False) as path:
             return await run_in_thread(lambda: run_draft(path))
 
-    async def register(self, file: Path | str) -> Outcome:
+    @takes_accept
+    async def register(self, file: Path | str, *, accept: Sequence[str] = ()) -> Outcome:
         """Publish a schema file on the ledger. Reusing a name adds a version."""
         check_names = partial(check_declared_names, self._session)
         schema = await run_in_thread(lambda: read_schema_file(Path(file), check_names))

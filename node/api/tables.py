@@ -10,6 +10,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
 from node.app.authoring.files.schemafile import read_schema_file
 from node.app.folder.settings import Folder
+from node.base.findings.acceptance import require_accepted
 from node.base.table_formats import TABLE_KINDS
 from node.edge.rpc import topics
 from node.edge.vault import Vault, Version, VersionNotFound
@@ -81,6 +82,7 @@ def _validate_rows(
     names = [column.name for column in columns]
     texts = {column.name: column.categories for column in columns if column.type == "text"}
     rows = open_rows(source, columns=names, texts=texts, read_as=parse_read_as(read_as))
+    require_accepted(rows.notes)
     for note in rows.notes:
         say(note)
     validator = Fitting(columns, rows.names, examples=examples)
@@ -117,7 +119,7 @@ async def open_stored(
     vault = await session.vault()
     stored = _stored_table(vault, table, version)
     vault.require_usable(stored)
-    await check_before_reading(session, stored, shows_rows=shows_rows)
+    await check_before_reading(session, stored, shows_rows=shows_rows, is_named=version is not None)
     if shows_rows:
         event = "data-read-locally" if out is None else "data-exported"
         await session.require_record(event, **trail_fields(stored), to=None if out is None else Path.cwd() / out)

@@ -12,6 +12,7 @@ from urllib.parse import unquote
 
 from node.base.errors import ExplainedError
 from node.base.file_limits import PARQUET_FOLDER_ENTRIES_MAX, OversizedError
+from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.base.table_formats import plain_suffix, table_kind, writable_suffix
 
@@ -133,15 +134,37 @@ def require_current(parents: Iterable[PurePath], named: PurePath, folders: Folde
             )
 
 
+def versioned_part_notes(file: PurePath, folders: Folders | None = None) -> tuple[str, ...]:
+    """The finding for a single Parquet file within a versioned table. By default, it is on this machine."""
+    folders = folders or _LocalFolders()
+    for folder in file.parents:
+        if system := _versioning_system(folder, folders):
+            finding = Message.finding(
+                "versioned-table-part",
+                "{file} is one part of a table of {system}, so it may have deleted rows, and lack current ones: export "
+                "the table's current version as plain Parquet, to a folder outside it",
+                file=file.name,
+                system=system,
+            )
+            return (finding,)
+    return ()
+
+
 def _require_unversioned(folder: PurePath, folders: Folders) -> None:
+    if system := _versioning_system(folder, folders):
+        raise PartsError(
+            f"{folders.describe(folder)} is a table of {system}, whose files may include deleted rows: export its "
+            "current version as plain Parquet, to a folder outside it"
+        )
+
+
+def _versioning_system(folder: PurePath, folders: Folders) -> str | None:
     for entry, system in _VERSIONED.items():
         if not folders.is_folder(folder / entry):
             continue
         if system != "Iceberg" or matching(folders.names(folder / entry), _ICEBERG_LOG):
-            raise PartsError(
-                f"{folders.describe(folder)} is a table of {system}, whose files may include deleted rows: export its "
-                "current version as plain Parquet, to a folder outside it"
-            )
+            return system
+    return None
 
 
 def _data_files(folder: Path) -> Iterator[Path]:

@@ -2,22 +2,18 @@
 
 from collections.abc import Sequence
 
-from node.base.messages import Message
+from node.base.findings import tables
+from node.base.findings.acceptance import ACCEPTED
+from node.base.messages import Message, is_warning
 
 LEGACY_MATCHING = "matching=0.4"
 """Match categories and missing codes as Lepton 0.4.0 did. Every approval from before 0.5.0 implies this hint."""
 LEGACY_LAYOUT = "layout=0.5"
 """Find a file's header, rows and cells as Lepton 0.5.0 did. Every approval from 0.5.0 or before implies this hint."""
-MISREAD = "misread-as-approved"
-"""The code of a warning that `LEGACY_LAYOUT` gives a wrong table."""
 HIDDEN_ROWS = "hidden-rows-read"
-"""The code of a warning that rows are read although their sheet hides them."""
-POSSIBLE_TOTAL = "possible-total"
-"""The code of a warning that the last row equals the sums of the others."""
-SUMMARY_FORMULA = "summary-formula"
-"""The code of a warning that a row is read although it has a formula over other rows of its column."""
-TABLE_RANGE = "table-range"
-"""The code of a warning that values outside an Excel table are not read."""
+"""The code of the finding that a sheet hides rows, and no hint says whether to read them."""
+HEADER_FINDING = "header-resembles-rows"
+"""What `--accept-header` accepts."""
 HEADER = "header"
 """Take the column names as such, even if they look like a row."""
 VISIBLE_ROWS = "visible-rows"
@@ -34,12 +30,13 @@ DOUBTFUL = "doubtful-cells"
 """The code of a warning that suggests a hint or a correction, where a study that is not private would stop."""
 _SINGLE_VALUED = ("separator", "encoding", "sheet", "range", "form", "event", "zone")
 _OPPOSITES = {ALL_ROWS: VISIBLE_ROWS, "decimal-point": "decimal-comma", "month-first": "day-first"}
+_TABLE_CODES = frozenset(declaration.code for declaration in tables.DECLARED)
 
 
 def misread_warning(reason: str) -> str:
     """The note of a reader that keeps a mistake because of `LEGACY_LAYOUT`. `reason` must not quote a cell."""
     return Message.finding(
-        MISREAD,
+        "misread-as-approved",
         "the file is still read as Lepton 0.5.0 read it, which is wrong: {reason}. To correct that, amend the study, "
         "or propose the job again",
         reason=reason,
@@ -47,9 +44,19 @@ def misread_warning(reason: str) -> str:
 
 
 def layout_warnings(notes: Sequence[str]) -> tuple[str, ...]:
-    """The notes of a reader that an owner must also see after the approval, which may be older than these checks."""
-    codes = (MISREAD, HIDDEN_ROWS, POSSIBLE_TOTAL, SUMMARY_FORMULA, TABLE_RANGE)
-    return tuple(note for note in notes if Message(note).code in codes)
+    """The reader's warnings among these notes. Approved work goes on despite them, and only tells its owner."""
+    return tuple(note for note in notes if is_warning(note) and Message(note).code in _TABLE_CODES)
+
+
+def selection_needs_workbook(file: str) -> str:
+    """The finding for `VISIBLE_ROWS` with data that may have hidden rows, but no longer marks them."""
+    return Message.finding(
+        "selection-needs-workbook",
+        "visible-rows applies only to a workbook, and {file} is none, so all its rows would be read. Use the "
+        "workbook itself, or add it with that option. To read all rows, pass {option}",
+        file=file,
+        option=Message.remedy("read_as", ALL_ROWS),
+    )
 
 
 def cell_choice(read_as: Sequence[str]) -> tuple[str, str, bool]:
@@ -92,8 +99,8 @@ def code_hints(missing: Sequence[str] = (), real: Sequence[str] = ()) -> tuple[s
 
 
 def header_hints(accept_header: bool) -> tuple[str, ...]:
-    """The `--read-as` values for `--accept-header`."""
-    return (HEADER,) if accept_header else ()
+    """The `--read-as` values for `--accept-header`, or for the acceptance that it stands for."""
+    return (HEADER,) if accept_header or HEADER_FINDING in ACCEPTED.get() else ()
 
 
 def hints_for_copy(read_as: Sequence[str]) -> tuple[str, ...]:

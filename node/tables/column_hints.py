@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 
+from node.base.messages import Message
 from node.tables.errors import TableError
 from node.tables.matching import match_names
 from node.tables.read_as import ReadAs, parse_number
@@ -18,19 +19,33 @@ class ColumnHints:
 
     def notes(self, columns: Sequence[str], unmatched: Collection[tuple[str, str]]) -> list[str]:
         """Describe how these columns are read. `unmatched` has (column, code) for the codes that no cell has."""
-        matched = {
-            name: [code for code in self.missing.get(name, ()) if (name, code) not in unmatched] for name in columns
-        }
-        return [
-            *(f"read as missing in {name}: {', '.join(codes)}" for name, codes in matched.items() if codes),
-            *(describe_unmatched(name, code) for name, code in unmatched),
-            *(f"numbers in {name} are read as Excel serial dates" for name in columns if name in self.excel_dates),
-        ]
+        notes = []
+        for name in columns:
+            if codes := [code for code in self.missing.get(name, ()) if (name, code) not in unmatched]:
+                notes.append(
+                    Message.finding(
+                        "format-detected", "read as missing in {column}: {codes}", column=name, codes=", ".join(codes)
+                    )
+                )
+        notes += [describe_unmatched(name, code) for name, code in unmatched]
+        for name in columns:
+            if name in self.excel_dates:
+                notes.append(
+                    Message.finding(
+                        "format-detected", "numbers in {column} are read as Excel serial dates", column=name
+                    )
+                )
+        return notes
 
 
 def describe_unmatched(column: str, code: str) -> str:
     """The note about a `--missing` option that has no effect."""
-    return f"no cell of {column} is {code!r}, so declaring it as missing has no effect"
+    return Message.finding(
+        "hint-unused",
+        "no cell of {column} is {code!r}, so declaring it as missing has no effect",
+        column=column,
+        code=code,
+    )
 
 
 def resolve_hints(file: str, names: Sequence[str], read_as: ReadAs) -> ColumnHints:

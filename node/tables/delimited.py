@@ -120,7 +120,8 @@ def _copy(source: TableSource, encoding: str, separator: str, layout: Layout, ke
 def _format_notes(name: str, separator: str, encoding: str) -> list[str]:
     notes = []
     if separator != {".tsv": "\t", ".tab": "\t"}.get(plain_suffix(name).lower(), ","):
-        notes.append(f"the cells are separated by {_SEPARATORS.get(separator, repr(separator))}")
+        shown = _SEPARATORS.get(separator, repr(separator))
+        notes.append(Message.finding("format-detected", "the cells are separated by {separator}", separator=shown))
     if encoding not in ("utf-8", "utf-8-sig"):
         notes.append(f"the text is read as {'Windows-1252' if encoding == 'cp1252' else encoding.upper()}")
     return notes
@@ -172,14 +173,16 @@ def _batches(
         has_breaks = b'"' in rows and rows.count(b"\n") >= count + rows.endswith(b"\n")
         doubts = _swallowed_rows(table, numbers, separator) if has_breaks else {}
         if not doubts and b'\\"' in rows and re.search(rb'\\"\w', rows):
-            doubts[""] = 'text may be misread: the file has \\" for a quote, where CSV needs two quotes'
+            doubts[""] = Message.finding(
+                "quotes-escaped", 'text may be misread: the file has \\" for a quote, where CSV needs two'
+            )
         yield Batch(numbers, table, broken.drain(), bytes_read, doubts=doubts)
 
 
 def _swallowed_rows(table: pa.RecordBatch, numbers: Numbers, separator: str) -> dict[str, str]:
-    """A note if a cell begins with the rest of a row and ends with the start of another, as between two stray quotes.
+    """A finding if a cell begins with the rest of a row and ends with the start of another, as between two stray quotes.
 
-    Such a file is valid CSV, so it is not refused.
+    Such a file is valid CSV, so the user may accept it.
     """
     # In prose, a space follows a comma.
     escaped = re.escape(separator)
@@ -191,10 +194,15 @@ def _swallowed_rows(table: pa.RecordBatch, numbers: Numbers, separator: str) -> 
         has_breaks = pc.any(pc.match_substring(cells, "\n")).as_py()
         if has_breaks and (at := pc.index(pc.match_substring_regex(cells, pattern), True).as_py()) >= 0:
             name, lines = table.schema.names[index], cells[at].as_py().count("\n") + 1
-            return {
-                "": f"rows may be lost: a quoted cell in row {numbers[at]}, column {name}, spans {lines:,} lines that "
-                "look like rows. If its quotes are stray, remove them"
-            }
+            finding = Message.finding(
+                "rows-in-quotes",
+                "rows may be lost: a quoted cell in row {row}, column {column}, spans {lines:,} lines that look like "
+                "rows. If its quotes are stray, remove them",
+                row=numbers[at],
+                column=name,
+                lines=lines,
+            )
+            return {"": finding}
     return {}
 
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 import pyarrow as pa
 
 from node.base.messages import Message
+from node.base.read_hints import HEADER_FINDING
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.errors import MissingHeader, TableError
 from node.tables.layout import SAMPLE_ROWS, Records, is_na, is_plainly_a_row
@@ -38,36 +39,35 @@ _NAME_WORDS: Final = re.compile(
 """Common in the names of text columns. Only its meaning tells `Last Name` from `Ann Meyer`."""
 
 
-def require_header(source: TableSource, read_as: ReadAs = AUTO_DETECT, published: Collection[str] = ()) -> None:
-    """Raise `MissingHeader` if the names that are not yet `published` resemble the rows. It quotes none of them."""
+def header_notes(source: TableSource, read_as: ReadAs = AUTO_DETECT, published: Collection[str] = ()) -> list[str]:
+    """A finding if the names that are not yet `published` resemble the rows. It quotes none of them."""
     # The formats of statistics packages declare their variables.
     if read_as.has_header or source.kind in STATISTICAL_KINDS:
-        return
+        return []
     try:
         table = open_raw(source, replace(read_as, has_header=True))
         rows = _first_rows(table)
     except TableError:
-        return  # The caller's own reading fails too, and explains why.
+        return []  # The caller's own reading fails too, and explains why.
     header = ["" if name in table.unnamed else header_text(name) for name in table.names]
     new = ["" if name in published else cell for name, cell in zip(table.names, header, strict=True)]
     if not any(new):
-        return
+        return []
     is_plain = table.is_hand_editable and is_plainly_a_row(header, rows) and is_plainly_a_row(new, rows)
     if has_scale(header, rows):
         new = [cell if rough_value(cell) is None else "" for cell in new]
     # Concatenated files repeat their header.
     rows = [row for row in rows if row != header]
     evidence = sum(_evidence(cell, [row[at] for row in rows]) for at, cell in enumerate(new))
-    if is_plain or evidence >= _ENOUGH:
-        raise MissingHeader(
-            Message.error(
-                "header-resembles-rows",
-                "{file} seems to have no header row: its column names resemble the rows below them. Published names "
-                "are visible to all members forever, so add a first line with the column names. If these really are "
-                "the names, pass {--accept-header}",
-                file=source.name,
-            )
-        )
+    if not is_plain and evidence < _ENOUGH:
+        return []
+    finding = Message.finding(
+        HEADER_FINDING,
+        "{file} seems to have no header row: its column names resemble the rows below them. Published names are "
+        "visible to all members forever, so add a first line with the column names",
+        file=source.name,
+    )
+    return [finding]
 
 
 def is_header_refused(source: TableSource) -> bool:

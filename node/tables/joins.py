@@ -180,7 +180,12 @@ def _with_ids_of_records(side: Side, source: TableSource, read_as: ReadAs) -> Si
     position = {id_: row for row, id_ in enumerate(all_ids)}
     cells = cells.take([position[id_] for id_ in ids])
     table = side.table.set_column(side.table.column_names.index(side.key), side.key, cells)
-    note = f"{filled:,} of the rows have no {side.key}, and get that of their REDCap record"
+    note = Message.finding(
+        "join-adjusted",
+        "{count:,} of the rows have no {column}, and get that of their REDCap record",
+        count=filled,
+        column=side.key,
+    )
     return replace(side, table=table, ids=ids, notes=(*side.notes, note))
 
 
@@ -206,7 +211,13 @@ def _respelled(ids: Sequence[str | None], others: Sequence[str | None], notes: l
     own, theirs = _only_spellings(ids), _only_spellings(others)
     spellings = {text: theirs[key] for key, text in own.items() if theirs.get(key, text) != text}
     if spellings:
-        notes.append(f"{len(spellings):,} of the ids match with another spelling, such as leading zeros or capitals")
+        notes.append(
+            Message.finding(
+                "join-adjusted",
+                "{count:,} of the ids match with another spelling, such as leading zeros or capitals",
+                count=len(spellings),
+            )
+        )
     return [None if id_ is None else spellings.get(id_, id_) for id_ in ids]
 
 
@@ -238,7 +249,14 @@ def _sides_to_reduce(
     for name in (sides[at].name for at in repeating if at not in having):
         if not reduced:
             raise TableError(f"the ids repeat in {name}, which has no column {choice.column}: name one of its columns")
-        notes.append(f"{name} has no column {choice.column}, so it keeps all rows of each id")
+        notes.append(
+            Message.finding(
+                "join-adjusted",
+                "{name} has no column {column}, so it keeps all rows of each id",
+                name=name,
+                column=choice.column,
+            )
+        )
     return reduced
 
 
@@ -268,10 +286,24 @@ def _choose(
     if undated:
         lost = len(groups) - len(chosen)
         notes.append(
-            f"{name} is missing in {undated:,} of the matching rows. Ids left out for having no other: {lost:,}"
+            Message.finding(
+                "join-adjusted",
+                "{column} is missing in {count:,} of the matching rows. Ids left out for having no other: {lost:,}",
+                column=name,
+                count=undated,
+                lost=lost,
+            )
         )
     if ties:
-        notes.append(f"for {ties:,} of the ids, several rows have the {which} {name}. The {which} in the table is kept")
+        notes.append(
+            Message.finding(
+                "join-adjusted",
+                "for {count:,} of the ids, several rows have the {which} {column}. The {which} in the table is kept",
+                count=ties,
+                which=which,
+                column=name,
+            )
+        )
     return chosen
 
 
@@ -288,5 +320,12 @@ def _names(first: Side, second: Side, notes: list[str]) -> tuple[dict[str, str],
             taken.append(new)
         names[name] = new
     if renamed := [f"{name} is {new}" for name, new in names.items() if new != name and name != second.key]:
-        notes.append(f"both tables have some columns, so of {second.name}, {listed(renamed)}")
+        notes.append(
+            Message.finding(
+                "join-adjusted",
+                "both tables have some columns, so of {name}, {renamed}",
+                name=second.name,
+                renamed=listed(renamed),
+            )
+        )
     return {name: name for name in own}, names

@@ -196,13 +196,15 @@ def _guess_layout(records: Records, file_name: str, skip_records: int, *, row_na
     index_column = None
     if not header[0] and len(header) > 1 and _is_ascending([row[0] for row in below]):
         index_column = names[0]
-        notes.append("skipped the first column, an unnamed row index")
+        notes.append(Message.finding("index-skipped", "skipped the first column, an unnamed row index"))
     if above := filled.index(header_index):
-        notes.append(f"skipped {_lines(above)} above the header")
+        notes.append(Message.finding("lines-skipped", "skipped {lines} above the header", lines=_lines(above)))
     first_row_index = header_index + 1
     if below and _are_units(below[0], below[1:]):
         first_row_index = next(at for at in filled if at > header_index) + 1
-        notes.append("skipped the line below the header, which looks like units, not data")
+        notes.append(
+            Message.finding("lines-skipped", "skipped the line below the header, which looks like units, not data")
+        )
     unnamed = frozenset(column for column, cell in zip(names, header, strict=True) if not cell)
     return Layout(names, header_index, first_row_index, tuple(notes), unnamed, index_column)
 

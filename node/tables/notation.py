@@ -382,9 +382,12 @@ def without_units(batch: Batch, units: Sequence[str]) -> Batch:
         if pa.types.is_string(before.type) and not before.equals(after):
             numbers = before.filter(pc.match_substring_regex(after, f"^{number}$"))
             if len(pc.unique(pc.replace_substring_regex(numbers, f"{number}|{blank}", ""))) > 1:
-                doubts[name] = (
-                    f"column {name} mixes numbers with different units, or with and without one, and they are read "
-                    "alike: check that they have the same scale" + ("; Excel stores 5% as 0.05" if "%" in units else "")
+                doubts[name] = Message.finding(
+                    "units-mixed",
+                    "column {column} mixes numbers with different units, or with and without one, and they are read "
+                    "alike: check that they have the same scale{example}",
+                    column=name,
+                    example="; Excel stores 5% as 0.05" if "%" in units else "",
                 )
     return replace(batch, cells=pa.RecordBatch.from_arrays(columns, names=batch.cells.schema.names), doubts=doubts)
 

@@ -1,7 +1,7 @@
 """Reads Parquet files, normalizing each column to one Arrow type regardless of the writer."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cache
@@ -23,6 +23,7 @@ from node.base.file_limits import (
     require_row_size,
     require_shape,
 )
+from node.base.messages import Message
 from node.tables.errors import TableError, reporting_limits
 from node.tables.parquet_sizes import group_sizes
 from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable, listed
@@ -45,11 +46,7 @@ def read_parquet(source: TableSource, *, is_legacy: bool = False) -> RawTable:
         names, metadata = tuple(table.schema_arrow.names), table.schema_arrow.metadata or {}
         periods = [column.name for column in table.schema_arrow if _is_period(column)]
     index = _INDEX if _INDEX in names else None
-    notes: tuple[str, ...] = (f"skipped the pandas index column {_INDEX}",) if index else ()
-    if re.search(rb'"kind": ?"range", ?"name": ?"', metadata.get(b"pandas", b"")):
-        notes += ("pandas stored its named index outside the columns, so it is not read: call reset_index() first",)
-    if periods:
-        notes += (f"the pandas periods in {listed(periods)} are read as numbers, not dates: call to_timestamp() first",)
+    notes = tuple(_pandas_notes(index, metadata, periods))
     read_rows = cache(lambda part: _rows_per_read(source, part))
 
     def batches(part: tuple[str, ...] | None) -> Iterator[Batch]:
@@ -71,6 +68,22 @@ def schema_and_rows(source: TableSource) -> tuple[Any, int]:
         return _as_in_other_formats(Batch(np.empty(0, np.int64), cells, (), 0)).cells.schema, table.metadata.num_rows
 
 
+def _pandas_notes(index: str | None, metadata: Mapping[bytes, bytes], periods: Sequence[str]) -> Iterator[str]:
+    if index:
+        yield Message.finding("index-skipped", "skipped the pandas index column {column}", column=index)
+    if re.search(rb'"kind": ?"range", ?"name": ?"', metadata.get(b"pandas", b"")):
+        yield Message.finding(
+            "format-ignored",
+            "pandas stored its named index outside the columns, so it is not read: call reset_index() first",
+        )
+    if periods:
+        yield Message.finding(
+            "format-ignored",
+            "the pandas periods in {columns} are read as numbers, not dates: call to_timestamp() first",
+            columns=listed(periods),
+        )
+
+
 def _is_period(column: Any) -> bool:
     """pyarrow knows the extension type only if pandas has registered it."""
     stored = (column.metadata or {}).get(b"ARROW:extension:name")
@@ -86,7 +99,9 @@ def _as_in_other_formats(batch: Batch) -> Batch:
             # Each writer chooses its own unit.
             ticks = cells.view(pa.int64()).cast(pa.float64(), safe=False)
             columns[at] = pc.divide(ticks, _TICKS_PER_SECOND[cells.type.unit])
-            doubts[names[at]] = f"the durations in {names[at]} are read as seconds"
+            doubts[names[at]] = Message.finding(
+                "format-detected", "the durations in {column} are read as seconds", column=names[at]
+            )
     return replace(batch, cells=pa.RecordBatch.from_arrays(columns, names=names), doubts=doubts) if columns else batch
 
 

@@ -13,13 +13,12 @@ from node.base.messages import Message
 from node.base.parquet_folders import Part
 from node.tables.errors import TableError, reporting_limits
 from node.tables.parquet import read_parquet, schema_and_rows
-from node.tables.raw import Batch, RawTable, listed
+from node.tables.raw import Batch, RawTable
 from node.tables.sources import TableSource
 from node.tables.typed import widened
 
 _INDEX_COLUMNS = ("__index_level_0__", "__null_dask_index__")
 """What pandas and Dask call an index without a name."""
-_NOTES_MAX = 6
 
 Types = Mapping[str, Any]
 
@@ -43,13 +42,14 @@ def read_parts(source: TableSource) -> RawTable:
             require_shape(columns=len(types), rows=rows)
             PARQUET_ROWS.require(rows, source.size_bytes)
     _require_one_table(source, layouts)
-    notes = _notes(source, types, layouts)
+    note = Message.finding("parts-combined", "read the folder's parts ({count}) as one table", count=len(files))
+    lacking = {name: part.name for own, part in reversed(layouts.items()) for name in types if name not in own}
 
     def select(names: tuple[str, ...]) -> RawTable:
         selected = {name: types[name] for name in names}
         return RawTable(names, lambda: _batches(source, files, selected, rows))
 
-    return replace(select(tuple(types)), notes=notes, select=select)
+    return replace(select(tuple(types)), notes=(note,), select=select, partial_columns=lacking)
 
 
 def write_as_one_file(source: TableSource, file: BinaryIO) -> None:
@@ -108,21 +108,6 @@ def _require_one_table(source: TableSource, layouts: Mapping[frozenset[str], Par
                 f"{source.name} seems to hold different tables: {part.name} and {layouts[widest].name} each have "
                 "columns that the other lacks. Name one file, or give each table its own folder"
             )
-
-
-def _notes(source: TableSource, types: Types, layouts: Mapping[frozenset[str], Part]) -> tuple[str, ...]:
-    combined = Message.note("parts-combined", "read the folder's parts ({count}) as one table", count=len(source.parts))
-    notes: list[str] = [combined]
-    for columns, part in layouts.items():
-        if absent := [name for name in types if name not in columns]:
-            warning = Message.finding(
-                "parts-differ",
-                "some parts, such as {part}, lack {columns}, so those values are missing in their rows",
-                part=part.name,
-                columns=listed(absent),
-            )
-            notes.append(warning)
-    return tuple(notes[:_NOTES_MAX])
 
 
 def _batches(source: TableSource, files: Sequence[TableSource], types: Types, rows: int) -> Iterator[Batch]:

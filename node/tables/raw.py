@@ -92,6 +92,8 @@ class RawTable:
     """The metadata of a Parquet file's schema."""
     repeated: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """For each name that several columns have in the file, their distinct names."""
+    partial_columns: Mapping[str, str] = field(default_factory=dict)
+    """For each column that some parts of a folder lack, the name of such a part."""
     summary_rows: Mapping[int, int] = field(default_factory=dict)
     """For each row with a formula over other rows of its column, its number in the sheet."""
     lines: Callable[[Numbers], Numbers] = np.asarray

@@ -39,7 +39,7 @@ class ReadAs:
     cell_range: str | None = None
     """The sheet's cells, such as A5:F15; if None, those of its Excel table, or else all."""
     visible_only: bool | None = None
-    """Whether to skip the rows that the sheet hides. If None, they are read with a warning."""
+    """Whether to skip the rows that the sheet hides. If None, they are read, and reported as a finding."""
     form: str | None = None
     """The repeating form of a REDCap export whose rows are read, or `all`."""
     event: str | None = None

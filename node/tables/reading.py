@@ -4,6 +4,9 @@ Reading takes two passes: the first infers the format of numbers, dates and miss
 rows in standard form. Cells stored as text stay text. Rows are numbered from 1, starting below the header. An
 unreadable row is reported and skipped, but keeps its number. Memory use is independent of the row count, unless the
 caller has the rows kept in memory between the passes.
+
+Doubts about a readable table are findings among `Rows.notes`, and never errors, because approved work must go on. A
+command passes those notes to `require_accepted` before it acts.
 """
 
 from collections import Counter, deque
@@ -30,8 +33,15 @@ from node.tables.matching import match_names
 from node.tables.notation import FormatDetector, Notation, to_standard_form, without_units
 from node.tables.parquet import read_parquet
 from node.tables.parquet_parts import read_parts
-from node.tables.raw import Batch, BrokenRow, RawTable, listed
+from node.tables.raw import Batch, BrokenRow, RawTable
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.reader_notes import (
+    for_private_work,
+    notation_notes,
+    partial_column_notes,
+    renaming_notes,
+    selection_notes,
+)
 from node.tables.readstat.answers import require_answers_kept
 from node.tables.readstat.column_count import columns_min
 from node.tables.readstat.stored import METADATA_KEY, StoredVariables
@@ -114,9 +124,11 @@ def open_rows(
         checked = () if read_as.is_cellwise else ((batch.cells[0], batch.rows) for batch in serials)
         dates[name] = date_type(source.name, name, checked, read_as.real_in(name))
     notes = [
+        *source.notes,
         *table.notes,
-        *(f"column {old!r} is read as {new!r}" for old, new in renames.items() if old != new),
-        *_notes(notations, selected, read_as),
+        *partial_column_notes(table, selected),
+        *renaming_notes(renames),
+        *notation_notes(notations, selected, read_as),
         *hints.notes(selected, _unmatched_codes(table, notations, selected, scan)),
         # Callers that pass `columns` know the types and report each invalid cell.
         *(
@@ -128,6 +140,8 @@ def open_rows(
         *layout_notes,
         *(doubt for name, doubt in scan.doubts.items() if name in selected or name == ""),
     ]
+    if read_as.is_cellwise:
+        notes = [for_private_work(note) for note in notes]
     names = {name: renames.get(name, name) for name in selected}
     types = {names[name]: dates.get(name, notations[name].type) for name in selected}
 
@@ -227,31 +241,6 @@ def _require_few_columns(name: str, count: int) -> None:
             raise OversizedError(COLUMNS_MAX, "columns", "export only the columns that you need")
 
 
-def _notes(notations: Mapping[str, Notation], columns: Sequence[str], read_as: ReadAs) -> list[str]:
-    """Describe the columns that were not in standard form and how they were read."""
-    notes = []
-    for mark, style in ((",", "decimal commas"), (".", "decimal points and thousands separators")):
-        if affected := [name for name in columns if notations[name].decimal == mark]:
-            notes.append(f"numbers are read with {style} in {listed(affected)}")
-    if read_as.decimal is None and (affected := [name for name in columns if notations[name].follows_others]):
-        notes.append(
-            f"numbers such as 1.234 in {listed(affected)} are read with a decimal point, like the other columns"
-        )
-    for order, style in (("dmy", "day first"), ("mdy", "month first")):
-        if affected := [name for name in columns if notations[name].day_order == order]:
-            notes.append(f"dates are read with the {style} in {listed(affected)}")
-    if affected := [name for name in columns if notations[name].zeros_matter]:
-        notes.append(
-            f"values in {listed(affected)} differ only in leading zeros, such as 010 and 10: they are equal as "
-            "numbers, and differ as categories"
-        )
-    for name in columns:
-        if gaps := notations[name].gaps:
-            texts = ", ".join(map(repr, gaps))
-            notes.append(f"{texts} in {name} is read as a missing value (first in row {min(gaps.values())})")
-    return notes
-
-
 @dataclass(slots=True)
 class _Scan:
     """The result of the first pass."""
@@ -308,9 +297,18 @@ class _Scan:
         notes = [] if self.count else ["there are no rows below the header"]
         if self.empty:
             rows = "1 row that is" if len(self.empty) == 1 else f"{len(self.empty)} rows that are"
-            notes.append(f"skipped {rows} empty or a repeated header (first in row {self.empty[0]})")
+            notes.append(
+                Message.finding(
+                    "rows-empty",
+                    "skipped {rows} empty or a repeated header (first in row {row})",
+                    rows=rows,
+                    row=self.empty[0],
+                )
+            )
         if self.has_remarks:
-            notes.append(f"skipped the totals or footnotes below row {self.last_row}")
+            notes.append(
+                Message.finding("lines-skipped", "skipped the totals or footnotes below row {row}", row=self.last_row)
+            )
         return notes
 
 
@@ -353,16 +351,8 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Se
 def _layout_notes(
     source: TableSource, table: RawTable, scan: _Scan, notations: Mapping[str, Notation], read_as: ReadAs
 ) -> list[str]:
-    """Warnings that the rows may not be those that the owner means."""
-    notes = []
-    if source.kind != "xlsx" and (read_as.visible_only or read_as.cell_range is not None):
-        note = Message.note(
-            "selection-unused",
-            "{file} is no workbook, so all its rows are read. If an opt-out converted it from one, it has only the "
-            "rows that visible-rows and range selected",
-            file=source.name,
-        )
-        notes.append(note)
+    """The findings that the rows may not be those that the owner means."""
+    notes = selection_notes(source, read_as)
     if source.kind == "xlsx" and read_as.has_legacy_layout and (reason := _why_misread(source, table, scan, read_as)):
         return [misread_warning(reason)]
     notes += summary_row_warnings([shown for row, shown in table.summary_rows.items() if row <= scan.last_row])

@@ -27,8 +27,8 @@ from node.tables.rows import Rows
 from node.tables.typed import as_text, plain
 
 ALL_FORMS: Final = "all"
-ROWS_NOT_PERSONS: Final = ("redcap-events", "redcap-instances")
-"""The codes of the warnings that n counts rows. They don't apply to a study that has a unit."""
+ROWS_NOT_PERSONS: Final = ("redcap-events", "redcap-instances", "redcap-rows-repeat")
+"""The codes of the findings that n counts rows. They don't apply to a study that has a unit."""
 _ROLES: Final = {"event name": "event", "repeat instrument": "form", "repeat instance": "instance"}
 _CHOICES_SHOWN: Final = 20
 
@@ -181,7 +181,7 @@ def _named(file: str, key: Key, noun: str, name: str) -> Mask:
 def _notes(keys: Keys, chosen: Mask, read_as: ReadAs) -> Iterator[str]:
     count = int(chosen.sum())
     if read_as.form not in (None, ALL_FORMS) or read_as.event:
-        yield Message.note(
+        yield Message.finding(
             "redcap-rows-chosen",
             "read {count:,} of the {rows:,} rows of this REDCap export",
             count=count,
@@ -197,7 +197,16 @@ def _notes(keys: Keys, chosen: Mask, read_as: ReadAs) -> Iterator[str]:
             option=_form_option(forms[0]),
         )
     records, events = len(keys.record.among(chosen)), keys.event.among(chosen)
-    if len(events) > 1 and records < count:
+    # In private work, a single row must not cause a stop. Its own check of the unit reports repeated ids.
+    if read_as.form is not None or read_as.is_cellwise:
+        if 0 < records < count:
+            yield Message.finding(
+                "redcap-rows-repeat",
+                "these {count:,} rows of a REDCap export belong to {records:,} records, and n counts rows, not persons",
+                count=count,
+                records=records,
+            )
+    elif len(events) > 1 and records < count:
         yield Message.finding(
             "redcap-events",
             "this REDCap export has a row for each record and event ({events}), so n counts {count:,} rows, not "
@@ -236,7 +245,7 @@ def _only(file: str, rows: Rows, columns: KeyColumns, keys: Keys, chosen: Mask, 
     blank = match_names([columns.form], rows.names) if columns.form and read_as.form != ALL_FORMS else {}
     notes = rows.notes
     if copied:
-        note = Message.note(
+        note = Message.finding(
             "redcap-values-copied",
             "copied {columns} from each record's other forms or events",
             columns=listed(list(copied)),

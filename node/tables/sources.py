@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from node.base.output_links import require_no_output_link
-from node.base.parquet_folders import Part, PartsError, list_parts
+from node.base.parquet_folders import Part, PartsError, list_parts, versioned_part_notes
 from node.base.table_formats import TABLE_KINDS, table_kind, why_unreadable
 from node.tables.errors import TableError
 
@@ -38,6 +38,8 @@ class TableSource:
     """Returns a new seekable reader at the first byte. A folder has none."""
     parts: tuple[Part, ...] = ()
     """The files of a folder."""
+    notes: tuple[str, ...] = ()
+    """The findings about the file's location."""
 
 
 def file_source(path: Path) -> TableSource:
@@ -65,7 +67,8 @@ def file_source(path: Path) -> TableSource:
     kind = kind_by_magic(first) or named
     if kind is None:
         raise TableError(f"{path} is not a table: use a file that ends in {', '.join(TABLE_KINDS)}")
-    return TableSource(path.name, kind, size, lambda: path.open("rb"))
+    notes = versioned_part_notes(path.resolve()) if kind == "parquet" else ()
+    return TableSource(path.name, kind, size, lambda: path.open("rb"), notes=notes)
 
 
 def kind_by_magic(first: bytes) -> str | None:

@@ -1,4 +1,4 @@
-"""Warns about rows that may be totals. They are still read, because they may be patients."""
+"""Finds rows that may be totals. They may also be patients, so the user decides."""
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,7 +11,6 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from node.base.messages import Message
-from node.base.read_hints import POSSIBLE_TOTAL, SUMMARY_FORMULA
 from node.tables.notation import Notation, to_standard_form
 from node.tables.raw import Batch, listed
 from node.tables.remarks import slice_batch
@@ -68,7 +67,7 @@ def sum_row_warnings(tail: Batch, batches: Iterable[Batch], notations: Mapping[s
     if len(equal) < needed:
         return []
     warning = Message.finding(
-        POSSIBLE_TOTAL,
+        "possible-total",
         "row {row} is read as data, but equals the sum of the rows above it in {columns}. If it is a total, delete it",
         row=last,
         columns=listed(equal),
@@ -81,7 +80,7 @@ def summary_row_warnings(sheet_rows: Sequence[int]) -> list[str]:
     if not sheet_rows:
         return []
     warning = Message.finding(
-        SUMMARY_FORMULA,
+        "summary-formula",
         "row {rows} of the sheet is read as data, but has a formula over other rows of its column. If it is a total, "
         "delete it, or leave it out with {option}",
         rows=listed([str(row) for row in sheet_rows], "rows"),

@@ -12,6 +12,7 @@ import pyarrow as pa
 from openpyxl.utils.datetime import MAC_EPOCH
 
 from node.base.file_limits import CELLS, TEXT, require_row_size
+from node.base.messages import Message
 from node.tables.errors import TableError, reporting_limits
 from node.tables.layout import SAMPLE_ROWS, Layout, find_layout
 from node.tables.normalization import BLANKS
@@ -123,20 +124,38 @@ def _sheet_notes(book: Book, sheet: Sheet, marks: Marks, selection: Selection, r
     notes = []
     if book.needs_calculation and (zero := selection.first_cell(marks.zero_results)):
         notes.append(
-            f"formulas such as that in cell {zero} are read as 0, but were probably never calculated: open the file in "
-            "Excel, and save it there"
+            Message.finding(
+                "formulas-uncalculated",
+                "formulas such as that in cell {cell} are read as 0, but were probably never calculated: open the file "
+                "in Excel, and save it there",
+                cell=zero,
+            )
         )
     if len(book.sheets) > 1 and read_as.sheet is None:
-        notes.append(f"reading sheet {sheet.name!r}: use --read-as sheet=NAME to choose another")
+        notes.append(
+            Message.finding(
+                "sheet-chosen",
+                "reading sheet {sheet!r}: use {option} to choose another",
+                sheet=sheet.name,
+                option=Message.option("--read-as sheet=NAME"),
+            )
+        )
     return [*notes, *selection.notes]
 
 
 def _merged_notes(merged: Sequence[Area], layout: Layout, width: int) -> list[str]:
     notes = []
     if any(each.last > each.first > layout.header_index + 1 for each in merged):
-        notes.append("the value of a merged cell is repeated in each row that it spans")
+        notes.append(
+            Message.finding("cells-merged", "the value of a merged cell is repeated in each row that it spans")
+        )
     if any(each.first > layout.header_index + 1 and each.column < min(each.last_column, width - 1) for each in merged):
-        notes.append("a cell that is merged across columns has its value in the first; the others are missing")
+        notes.append(
+            Message.finding(
+                "cells-merged",
+                "a cell that is merged across columns has its value in the first; the others are missing",
+            )
+        )
     return notes
 
 

@@ -19,6 +19,7 @@ LABELS: Final = {
     "read_as": "Read the file as: {column}",
 }
 CHOICES: Final[dict[str, tuple[str, ...]]] = {
+    "data.add": ("read_as",),
     "jobs.approve": ("missing", "real", "read_as"),
     "jobs.new": ("missing", "real", "read_as"),
     "models.predict_here": ("missing", "real", "read_as"),

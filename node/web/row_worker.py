@@ -15,7 +15,9 @@ from node.api.datasets.local_data import find_data
 from node.api.jobs import Draft
 from node.app.authoring.drafts.columns import Input
 from node.app.authoring.drafts.templates import PUBLIC_KNOWLEDGE
+from node.app.consent.datasets.outdated import OUTDATED_CODES
 from node.base.errors import EXPLAINED
+from node.base.findings.acceptance import accepting
 from node.base.message_layouts import layouts_of
 from node.edge.rpc.actor import Actor, acting_as
 from node.tables import file_source, open_rows, parse_read_as
@@ -26,9 +28,11 @@ SHOWN_COLUMNS: Final = 6
 
 async def columns(member: Member, data: str, read_as: Sequence[str] = ()) -> dict[str, Any]:
     """The names of a table's columns."""
-    async with find_data(member._session, data, shows_rows=False) as path:
-        rows = open_rows(file_source(path), for_analysis=True, read_as=parse_read_as(read_as))
-        return {"names": list(rows.names)}
+    # The draft stops for these, in a form that can accept them.
+    with accepting(OUTDATED_CODES):
+        async with find_data(member._session, data, shows_rows=False) as path:
+            rows = open_rows(file_source(path), for_analysis=True, read_as=parse_read_as(read_as))
+            return {"names": list(rows.names)}
 
 
 async def draft(

@@ -17,8 +17,7 @@ from node.base.sandbox.extra_files import digest_of
 from node.base.sandbox.worker import Reply, serve
 from node.ledger.contracts.linkages import Purpose
 from node.tables import TableError, file_source, parse_read_as
-from node.tables.errors import MissingHeader
-from node.tables.headers import require_header
+from node.tables.headers import header_notes
 
 
 class Worker:
@@ -106,13 +105,11 @@ def _build(request: Build, rows: bytes, keys: bytes, seed: bytes) -> Reply:
 
 
 def _require_header(table: IdTable) -> None:
-    try:
-        require_header(file_source(Path(table.path)), parse_read_as(table.read_as))
-    except MissingHeader as error:
+    if header_notes(file_source(Path(table.path)), parse_read_as(table.read_as)):
         raise LinkageError(
             "the data set seems to have no header row, and the linkage would publish its column names forever. Add "
             "the table with its header. If these really are the names, pass --read-as header"
-        ) from error
+        )
 
 
 def _require_unchanged(table: IdTable) -> None:

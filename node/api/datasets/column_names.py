@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.api.datasets.local_data import is_data_set
-from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.app.folder.settings import Folder
+from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 
 if TYPE_CHECKING:
@@ -15,13 +15,13 @@ if TYPE_CHECKING:
 
 
 def check_header(session: Session, table: "TableSource", name: str | None, read_as: Sequence[str]) -> None:
-    """Raise `TableError` if the names that the data set `name` has never published resemble the table's rows."""
+    """Raise `FindingError` if the names that the data set `name` has never published resemble the table's rows."""
     # Imported lazily: they load pyarrow.
     from node.tables import parse_read_as
-    from node.tables.headers import require_header
+    from node.tables.headers import header_notes
 
     published = () if name is None else _published_names(session, name)
-    require_header(table, parse_read_as(read_as), published)
+    require_accepted(header_notes(table, parse_read_as(read_as), published))
 
 
 def check_draft_header(session: Session, data: Path | str, path: Path, read_as: Sequence[str]) -> None:
@@ -37,7 +37,7 @@ def check_draft_header(session: Session, data: Path | str, path: Path, read_as: 
 
 
 def check_declared_names(session: Session, levels: Mapping[str, Sequence[str]], known: Collection[str] = ()) -> None:
-    """Raise `InvalidArgument` if a file's column names look like values, and are neither published nor `known`."""
+    """Raise `FindingError` if a file's column names look like values, and are neither published nor `known`."""
     # Imported lazily: they load pyarrow and the vault.
     from node.app.authoring.files.checks.column_names import resembles_row
     from node.app.folder.vaults import write_private
@@ -49,15 +49,17 @@ def check_declared_names(session: Session, levels: Mapping[str, Sequence[str]], 
     for name in Records(Folder(session.folder).vault, session.settings.org_id, write_private).names():
         published |= _published_names(session, name)
     if resembles_row(levels, published):
-        raise InvalidArgument(
+        finding = Message.finding(
+            "header-resembles-values",
             "the file's column names look like the first row of a table without a header. Published names are visible "
             "to all members forever, so add the header and draft the file again. If these really are the names, put "
-            "`accept_header = true` at the top of the file"
+            "`accept_header = true` at the top of the file",
         )
+        require_accepted([finding])
 
 
 def new_name_warnings(session: Session, name: str, columns: Sequence[str]) -> list[str]:
-    """Warns if most columns are new to the data set, as in a wrong file, or a first row that looks like names."""
+    """A finding if most columns are new to the data set, as in a wrong file, or a first row that looks like names."""
     published = _published_names(session, name)
     count = sum(column not in published for column in columns)
     if not published or 2 * count <= len(columns):

@@ -67,7 +67,7 @@ async def make_conversion(session: Session, source: str, options: ConversionOpti
         content = await run_in_thread(lambda: as_parquet(table, new.name))
         new = replace(new, label=new.label or version.label or new.name, purpose=new.purpose or version.purpose)
         for note in await run_in_thread(lambda: source_notes(session, [version], new)):
-            session.say(note)
+            session.report(note)
         require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
         ancestors = ancestors_of(Folder(session.folder), version, kept, labelled)
         earlier = vault.records.numbers(new.name)

@@ -90,14 +90,14 @@ async def add_derived(
             f"{new.name} has another member's rows, so it stays in your vault, and none of this is published. It "
             "serves only the purpose and the operation of that grant, and stops with it"
         )
-    elif any(ancestor.linkage is not None for ancestor in ancestors):
+    elif _first_publishes_linkage(vault, new.name, ancestors):
         warning = Message.finding(
             "linkage-join-unpadded",
             "{name} has rows that a linkage selected, and is not padded. All members will see its size and column "
             "types. If it has few rows, or the other member chose them, that can reveal its persons and their values.",
             name=new.name,
         )
-        session.say(warning)
+        session.report(warning)
 
     folder = Folder(session.folder)
     derivation = Derivation(vault.full_name(new.name), step, tuple(ancestors), parameters)
@@ -129,12 +129,19 @@ async def add_derived(
     return version, await publish_version(session, vault, version, new)
 
 
+def _first_publishes_linkage(vault: Vault, name: str, ancestors: Sequence[Ancestor]) -> bool:
+    """The owner decides once for each data set, so that a monthly rebuild does not stop."""
+    if all(ancestor.linkage is None for ancestor in ancestors):
+        return False
+    return not vault.records.numbers(name) or vault.records.version(name).transaction is None
+
+
 def source_notes(session: Session, sources: Sequence[Version], new: NewVersion) -> list[str]:
-    """Warnings about the sources that have another purpose, or are out of date themselves. Blocks."""
+    """The findings about the sources that have another purpose, or are out of date themselves. Blocks."""
     derivations = read_derivations(session)
     purposes = [SourcePurpose(source.data, source.purpose) for source in sources]
     purposes += [each for source in sources for each in source_purposes(derivations.folder, derivations.org, source)]
-    outdated = [derivations.warning(source.data) for source in sources if derivations.is_outdated(source.data)]
+    outdated = [finding for source in sources for finding in derivations.findings(source.data)]
     return [*source_warnings(new.name, purposes, new.purpose), *outdated]
 
 

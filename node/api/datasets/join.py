@@ -19,7 +19,9 @@ from node.app.consent.datasets.deriving import ancestors_of, as_parquet
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.base.codec import encode
-from node.base.read_hints import header_hints
+from node.base.findings.acceptance import require_accepted
+from node.base.messages import Message
+from node.base.read_hints import HEADER
 from node.base.table_formats import TABLE_KINDS
 from node.core.permits.lineage import Step
 from node.edge.vault import Vault, Version
@@ -39,7 +41,7 @@ class JoinOptions:
 
     def encoded(self) -> bytes:
         """For a rebuild, which must not accept a header that nobody has seen."""
-        return encode(replace(self, read_as=tuple(hint for hint in self.read_as if hint not in header_hints(True))))
+        return encode(replace(self, read_as=tuple(hint for hint in self.read_as if hint != HEADER)))
 
 
 async def join_data_sets(session: Session, sources: tuple[str, str], options: JoinOptions, new: NewVersion) -> Joined:
@@ -73,15 +75,24 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
         joined = await run_in_thread(lambda: join(sides[0], sides[1], choice, is_left=is_left))
         unmatched = dict(zip((side.name for side in sides), joined.unmatched, strict=True))
         for note in joined.notes:
-            session.say(note)
+            session.report(note)
         for side in sides:
             if rows := unmatched[side.name]:
                 fate = "kept with missing values" if is_left and side is sides[0] else "left out"
-                session.say(f"no match for {rows:,} of the {len(side.ids):,} rows of {side.name}, which are {fate}")
+                session.say(
+                    Message.finding(
+                        "join-adjusted",
+                        "no match for {count:,} of the {rows:,} rows of {name}, which are {fate}",
+                        count=rows,
+                        rows=len(side.ids),
+                        name=side.name,
+                        fate=fate,
+                    )
+                )
         content = await run_in_thread(lambda: as_parquet(joined.table, name))
         new = replace(new, label=new.label or versions[0].label or name, purpose=new.purpose or versions[0].purpose)
         for warning in await run_in_thread(lambda: source_notes(session, versions, new)):
-            session.say(warning)
+            session.report(warning)
         require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
         ancestors = [
             ancestor
@@ -118,12 +129,14 @@ async def _read(session: Session, vault: Vault, version: Version, key: str, read
         raise InvalidArgument(f"{name} is too large to join in memory: its limit is {OPEN_BYTES_MAX:,} bytes")
     await session.require_record("data-read-locally", data=version.data, version=version.number)
     side = await run_in_thread(lambda: read_side(_source(vault, version, name), name, key, parse_read_as(read_as)))
-    # The reader's notes can quote cells, which a grant may not let this member's people see.
+    notes = [Message(name, ": ", note) for note in side.notes]
+    require_accepted(notes)
+    # The reader's other notes can quote cells, which a grant may not let this member's people see.
     if all(ancestor.grant is None for ancestor in ancestors_of(Folder(session.folder), version, {})):
         # A copy that an approval stored has never published its names.
         await run_in_thread(lambda: check_header(session, _source(vault, version, name), name, read_as))
-        for note in side.notes:
-            session.say(f"{name}: {note}")
+        for note in notes:
+            session.say(note)
     return side
 
 

@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.app.consent.datasets.copies import identity_of
+from node.base.messages import Message
 from node.base.sandbox.data_folder import DataFolderError
 from node.edge.databases.scratch import ScratchFile
 from node.edge.storage import make_private_folder
@@ -14,7 +15,7 @@ from node.edge.vault.sources import table_columns
 from node.tables import TableError, file_source
 from node.tables.parquet_parts import write_as_one_file
 
-_STORED_COPY = "the parts are stored as one Parquet file"
+_STORED_COPY = Message.finding("stored-as-parquet", "the parts are stored as one Parquet file")
 
 
 @contextmanager

@@ -15,6 +15,7 @@ from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.outdated import Derivations
 from node.app.text.units import counted
 from node.base.codec import decode
+from node.base.findings.acceptance import FindingError
 from node.base.messages import Message
 from node.base.types import data_owner
 from node.core.permits.lineage import Derivation, Step
@@ -119,7 +120,7 @@ class _Rebuild:
     def _attempt(self, data: str) -> Iterator[None]:
         try:
             yield
-        except (DaemonRefused, InvalidArgument, NotAccepted, TableError, VaultError) as error:
+        except (DaemonRefused, FindingError, InvalidArgument, NotAccepted, TableError, VaultError) as error:
             self.failures[_short(self._session, data)] = str(error)
 
 

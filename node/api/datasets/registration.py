@@ -1,5 +1,6 @@
 """Adds a version of a data set to the vault and registers it on the ledger."""
 
+import hashlib
 import shlex
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -19,17 +20,18 @@ from node.api.sharing import Sharing
 from node.api.tables import registered_schema
 from node.app.authoring.files.checks.data import description_problems
 from node.app.authoring.files.checks.values import name_problems
-from node.app.consent.datasets.exclusions import identities_of, versions_among
+from node.app.consent.datasets.exclusions import versions_among
 from node.app.consent.entries.access_rules import allows_version
 from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import registration
+from node.base.findings.acceptance import ACCEPTED, is_accepted
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
 from node.base.read_hints import HEADER
 from node.base.table_formats import TABLE_KINDS, is_compressed
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.core.permits import Permit
 from node.edge.rpc import Outcome
 from node.edge.vault import (
@@ -48,6 +50,7 @@ from node.ledger.contracts.rules import DataFacts
 
 COMPRESSED_SINCE = 5
 """Earlier releases could fetch a compressed table, but neither read nor extract it."""
+_HASHED_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +64,8 @@ class NewVersion:
     schema: str | None
     """The schema's full name, with its version."""
     holders: Sequence[OrgId]
+    inherits_schema: bool = False
+    """Whether the caller has named no schema, so that `schema` is that of the latest version."""
 
 
 async def describe_version(
@@ -71,24 +76,34 @@ async def describe_version(
     require_none(description_problems(label, purpose))
     # This also fails early, before any encryption, if the daemon isn't running.
     holders = await Sharing(session).choose_holders(replicas)
-    schema_name = None if schema is None else (await registered_schema(session, schema))[0]
-    if schema is None:
-        await _note_dropped_schema(session, name)
-    return NewVersion(name, label, purpose, place, schema_name, holders)
+    if schema is not None:
+        return NewVersion(name, label, purpose, place, (await registered_schema(session, schema))[0], holders)
+    latest = await _latest_schema(session, name)
+    if latest is None or is_accepted("schema-dropped", ACCEPTED.get()):
+        return NewVersion(name, label, purpose, place, None, holders)
+    return NewVersion(name, label, purpose, place, latest, holders, inherits_schema=True)
 
 
-async def _note_dropped_schema(session: Session, name: str) -> None:
+async def _latest_schema(session: Session, name: str) -> str | None:
     data = session.full_name(name)
     for data_set in (await read_catalog(session, data))["data_sets"]:
-        if data_set["data"] == data and data_set["schema"]:
-            warning = Message.finding(
-                "schema-dropped",
-                "version {version} has a schema, but this one will have none: its rows are not checked, and the "
-                "catalog loses the levels and units. To keep it, pass {schema}",
-                version=data_set["version"],
-                schema=Message.remedy("schema", data_set["schema"]),
-            )
-            session.say(warning)
+        if data_set["data"] == data:
+            return data_set["schema"] or None
+    return None
+
+
+def inherited_schema_note(new: NewVersion, *, is_valid: bool) -> str:
+    """The finding for a version that `inherits_schema`. `is_valid` says whether its rows match that."""
+    if is_valid:
+        return Message.finding("schema-kept", "this version keeps the schema {schema}", schema=new.schema)
+    return Message.finding(
+        "schema-dropped",
+        "the rows don't match {schema}, the schema of the latest version of {name}; lepton data check shows why. "
+        "Without a schema, the catalog would lose the levels and units. Correct the rows, or pass {option}",
+        schema=new.schema,
+        name=new.name,
+        option=Message.option("--schema NAME"),
+    )
 
 
 async def register_version(
@@ -97,31 +112,39 @@ async def register_version(
     """Confirm, encrypt and publish a version without the excluded persons, and ask for its replicas."""
     if new.name in vault.derived:
         raise InvalidArgument(f"{new.name} is derived from other data sets: repeat its join, or choose another --name")
+    columns = [column.name for column in content.columns]
+    copies = await run_in_thread(lambda: list(_lost_limits(vault, new.name, content)))
+    renamed = await run_in_thread(lambda: new_name_warnings(session, new.name, columns))
+    for note in (*copies, *renamed):
+        session.report(note)
     version = await store_version(session, vault, content, new, progress, origin)
-    for note in await run_in_thread(lambda: list(_lost_limits(vault, version))):
-        session.say(note)
     outcome = await publish_version(session, vault, version, new)
     await warn_of_outdated(session, [new.name])
     return version, outcome
 
 
-def _lost_limits(vault: Vault, added: Version) -> Iterator[str]:
+def _lost_limits(vault: Vault, name: str, content: Content) -> Iterator[str]:
     """A fetched data set is bound by its grant, but an export that is added again has none."""
     bound = [each for each in vault.look()[0] if each.received is not None]
-    if all(each.plain_bytes != added.plain_bytes for each in bound):
+    if all(each.plain_bytes != content.plain_bytes for each in bound):
         return
-    for data in sorted({each.data for _, each in versions_among(vault, bound, identities_of(vault, [added]))}):
+    identity = (content.plain_bytes, _sha256(content))
+    for data in sorted({each.data for _, each in versions_among(vault, bound, [identity])}):
         yield Message.finding(
             "copy-loses-limits",
-            "{name} is an exact copy of {data}, but counts as your own data. Lepton does not hold it to the purposes "
-            "and grants of those rows' sources, even after a grant has ended. Use {data} instead, and delete the copy "
-            "with: {command}",
-            name=added.name,
+            "{name} would be an exact copy of {data}, but count as your own data. Lepton would not hold it to the "
+            "purposes and grants of those rows' sources, even after a grant has ended. Use {data} instead",
+            name=name,
             data=data,
-            command=Message.of(
-                "{lepton data remove} {name} --version {number}", name=shlex.quote(added.name), number=added.number
-            ),
         )
+
+
+def _sha256(content: Content) -> Digest:
+    digest = hashlib.sha256()
+    buffer = memoryview(bytearray(_HASHED_BYTES))
+    for count in content.read_into(lambda: buffer):
+        digest.update(buffer[:count])
+    return Digest(digest.digest())
 
 
 async def store_version(
@@ -145,11 +168,9 @@ async def store_version(
         addition = filtering(vault, folder, new.name, content, is_derived=record_sources is not None)
         filtered = await run_in_thread(lambda: stack.enter_context(addition))
         elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
-        names = [column.name for column in content.columns]
-        renamed = await run_in_thread(lambda: new_name_warnings(session, new.name, names))
         grants = await run_in_thread(lambda: covering_grants(session, new, filtered.content.kind))
-        for note in (*filtered.notes, *elsewhere, *renamed, *grants):
-            session.say(note)
+        for note in (*filtered.notes, *elsewhere, *grants):
+            session.report(note)
         if is_published:
             session.confirm(Question(_confirmation_fields(new, filtered.content)))
         else:

@@ -13,7 +13,7 @@ from node.edge.vault.remote_sources import RemoteSource
 
 
 @asynccontextmanager
-async def local_copy(location: Path | str, say: Callable[[str], None]) -> AsyncIterator[Path]:
+async def local_copy(location: Path | str, report: Callable[[str], None]) -> AsyncIterator[Path]:
     """A path as it is, or for a URL a private, temporary copy. Raises `InvalidArgument`, `VaultError`."""
     if not isinstance(location, str) or "://" not in location:
         yield Path(location)
@@ -37,5 +37,5 @@ async def local_copy(location: Path | str, say: Callable[[str], None]) -> AsyncI
         finally:
             source.cancel()
         for warning in warnings:
-            say(warning)
+            report(warning)
         yield Path(folder, name)

@@ -121,12 +121,18 @@ def read_derivations(session: Session) -> Derivations:
     return derivations_of(Folder(session.folder), session.settings.org_id)
 
 
-async def check_before_reading(session: Session, version: Version, *, shows_rows: bool = True) -> None:
-    """Raise `VaultError` unless a command may read this version. Warn if its data set is out of date."""
+async def check_before_reading(
+    session: Session, version: Version, *, shows_rows: bool = True, is_named: bool = False
+) -> None:
+    """Raise `VaultError` unless a command may read this version, and `FindingError` if its data set is out of date.
+
+    If the version `is_named` by its number, the caller does not expect the current rows.
+    """
     require_readable(Folder(session.folder), session.settings.org_id, version, shows_rows=shows_rows)
-    derivations = await run_in_thread(lambda: read_derivations(session))
-    if await run_in_thread(lambda: derivations.is_outdated(version.data)):
-        session.say(await run_in_thread(lambda: derivations.warning(version.data)))
+    if is_named:
+        return
+    for finding in await run_in_thread(lambda: read_derivations(session).findings(version.data)):
+        session.report(finding)
 
 
 async def warn_of_outdated(session: Session, sources: Collection[str] | None) -> None:
@@ -138,7 +144,7 @@ async def warn_of_outdated(session: Session, sources: Collection[str] | None) ->
         if sources is not None:
             derived = derivations.lineage.descendants([session.full_name(name) for name in sources])
             outdated = [data for data in outdated if data in derived]
-        return derivations.warnings(outdated)
+        return derivations.notices(outdated)
 
     for warning in await run_in_thread(warnings):
         session.say(warning)

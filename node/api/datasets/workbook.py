@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from node.app.consent.datasets.copies import identity_of
 from node.app.consent.datasets.deriving import as_parquet
+from node.base.messages import Message
 from node.edge.vault import SourceRefused, Stream
 from node.tables import ReadAs, Rows, TableError, TableSource, file_source, open_rows, parse_read_as
 from node.tables.typed import with_lossless_types
@@ -38,8 +39,18 @@ def sheet_content(path: Path, name: str, read_as: Sequence[str]) -> tuple[Stream
     table = with_lossless_types(cells, types, has_zones=True)
     content = replace(as_parquet(table, name), original=identity_of(path), has_inferred_types=True)
     if source.kind == "csv":
-        return content, (*rows.notes, f"{path.name} is stored as Parquet, so that its names are never taken for a row")
-    return content, (*rows.notes, f"only this table of {path.name} is stored, as Parquet")
+        return content, (
+            *rows.notes,
+            Message.finding(
+                "stored-as-parquet",
+                "{file} is stored as Parquet, so that its names are never taken for a row",
+                file=path.name,
+            ),
+        )
+    return content, (
+        *rows.notes,
+        Message.finding("stored-as-parquet", "only this table of {file} is stored, as Parquet", file=path.name),
+    )
 
 
 def _whole(rows: Rows) -> Any:

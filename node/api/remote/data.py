@@ -23,16 +23,24 @@ class RemoteData(Data):
             raise NeedsServer("adding a folder")
         options.pop("progress", None)
         given = {key: value for key, value in options.items() if value is not None}
+        if not given.get("accept"):
+            given.pop("accept", None)  # An older server would refuse it.
         upload = await self._session.connection.upload(file, file.name)
         outcome: Outcome = await self._session.call("data.add", name=name, files=[upload], **given)
         return outcome
 
-    async def rebuild(self, names: Sequence[str] = (), *, relink: bool = False) -> dict[str, Joined]:
+    async def rebuild(
+        self, names: Sequence[str] = (), *, relink: bool = False, accept: Sequence[str] = ()
+    ) -> dict[str, Joined]:
         names = [names] if isinstance(names, str) else names
         rebuilt: dict[str, Joined] = {}
+        # An older server knows no `accept`.
+        options = {"accept": accept} if accept else {}
         # The server takes one name at a time.
         for chosen in [[name] for name in names] or [[]]:
-            for name, reply in (await self._session.call("data.rebuild", names=chosen, relink=relink)).items():
+            for name, reply in (
+                await self._session.call("data.rebuild", names=chosen, relink=relink, **options)
+            ).items():
                 outcome = None if reply["outcome"] is None else outcome_of(reply["outcome"])
                 rebuilt[name] = self._session.connection.parse(Joined, {**reply, "outcome": outcome})
         return rebuilt

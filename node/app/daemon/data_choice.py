@@ -9,13 +9,15 @@ from pathlib import Path
 from node.app.consent.datasets.exclusions import is_rewritten
 from node.app.consent.datasets.fetched import covers, grants_for_data
 from node.app.consent.datasets.lineage import lineage_of
+from node.app.consent.datasets.outdated import Derivations, stale_copies
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
+from node.base.findings.acceptance import stop_message
 from node.base.messages import Message
 from node.base.ports import StateReader
-from node.base.read_hints import ALL_ROWS, cell_choice
+from node.base.read_hints import ALL_ROWS, VISIBLE_ROWS, cell_choice, selection_needs_workbook
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits.lineage import Ancestor
 from node.edge.rpc import OperatorRefusal
@@ -71,29 +73,44 @@ class DataChooser:
         # A link keeps its own name, as in training.
         return root / data
 
-    def require_hidden_rows_skipped(self, data: str | SelectedDataSet, read_as: Sequence[str]) -> None:
-        """Refuse `visible-rows` for data that may have hidden rows, but no longer marks them. Blocking."""
-        _, _, is_visible_only = cell_choice(read_as)
-        if not is_visible_only or self._can_skip_hidden_rows(data):
-            return
-        raise OperatorRefusal(
-            Message.error(
-                "selection-needs-workbook",
-                "visible-rows applies only to a workbook, and {file} is none, so all its rows would be read. Use the "
-                "workbook itself, or add it with that option. To read all rows, pass {option}",
-                file=data if isinstance(data, str) else data.data,
-                option=Message.remedy("read_as", ALL_ROWS),
-            )
-        )
+    def with_row_choice(
+        self, data: str | SelectedDataSet, read_as: tuple[str, ...], *, is_new_private: bool
+    ) -> tuple[str, ...]:
+        """An approval's hints. Refuses `visible-rows` for data that no longer marks its hidden rows. Blocking.
 
-    def _can_skip_hidden_rows(self, data: str | SelectedDataSet) -> bool:
+        One hidden row must not stop the approval of private work, so that takes a workbook's visible rows by default.
+        """
+        _, _, is_visible_only = cell_choice(read_as)
+        if is_visible_only and not self._can_skip_hidden_rows(data):
+            name = data if isinstance(data, str) else data.data
+            raise OperatorRefusal(stop_message([Message(selection_needs_workbook(name))]))
+        if is_new_private and {VISIBLE_ROWS, ALL_ROWS}.isdisjoint(read_as) and self._is_workbook(data):
+            return (*read_as, VISIBLE_ROWS)
+        return read_as
+
+    def require_hidden_rows_skipped(self, data: str | SelectedDataSet, read_as: Sequence[str]) -> None:
+        """See `with_row_choice`."""
+        self.with_row_choice(data, tuple(read_as), is_new_private=False)
+
+    def outdated_notes(self, data: SelectedDataSet) -> list[str]:
+        """The finding that stops a new approval with a join or a copy that is out of date."""
+        stale = stale_copies(self._folder, self._org, self._state)
+        return Derivations(self._folder, self._org, lineage_of(self._folder), stale).findings(data.data)
+
+    def _is_workbook(self, data: str | SelectedDataSet) -> bool:
         if isinstance(data, str):
             return kind_by_name(data) == WORKBOOK
+        records, name = self._vault().records_of(data.data)
+        return records.version(name, data.number).kind == WORKBOOK
+
+    def _can_skip_hidden_rows(self, data: str | SelectedDataSet) -> bool:
+        if self._is_workbook(data):
+            return True
+        if isinstance(data, str):
+            return False
         vault = self._vault()
         records, name = vault.records_of(data.data)
         version = records.version(name, data.number)
-        if version.kind == WORKBOOK:
-            return True
         if records is not vault.records or not is_rewritten(vault, version):
             return False
         # An exclusion has copied only the rows that it read.

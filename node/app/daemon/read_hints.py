@@ -1,11 +1,13 @@
 """Chooses the `--read-as` hints of a job's approval: the operator's, or else those that it gave for the same data."""
 
+import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from node.app.consent.entries.approvals import approval_in, find_options, options_of
 from node.app.consent.entries.shown import Shown
-from node.app.folder.selections import data_name, given_hints
+from node.app.daemon.data_choice import DataChooser
+from node.app.folder.selections import SelectedDataSet, data_name, given_hints
 from node.base.read_hints import CELLWISE, LEGACY_LAYOUT, as_options, describe_inapplicable
 from node.base.types import Digest
 from node.core.permits import Journal, Kind
@@ -25,8 +27,10 @@ class Hints:
     notes: tuple[str, ...] = ()
 
 
-def choose_hints(shown: Shown, job: JobView, data: str, given: Sequence[str]) -> Hints:
-    """Return the hints for `data`, a path or a data set's name. Raises `OperatorRefusal` if they cannot apply.
+async def choose_hints(
+    shown: Shown, chooser: DataChooser, job: JobView, chosen: str | SelectedDataSet, given: Sequence[str]
+) -> Hints:
+    """Return the hints for a path or a data set. Raises `OperatorRefusal` if they cannot apply.
 
     Without any, those of an earlier attempt to approve this job are kept, or those of the job that it continues.
     """
@@ -34,6 +38,7 @@ def choose_hints(shown: Shown, job: JobView, data: str, given: Sequence[str]) ->
         if given:
             raise OperatorRefusal(describe_inapplicable(given))
         return Hints()
+    data = chosen if isinstance(chosen, str) else chosen.data
     earlier_data, earlier = _earlier_hints(shown.journal, _lineage(shown, job))
     read_as = tuple(dict.fromkeys(given)) or (earlier if earlier_data == data else ())
     notes = [f"your data is read with {as_options(read_as)}{'' if given else ', as before'}"] if read_as else []
@@ -48,6 +53,8 @@ def choose_hints(shown: Shown, job: JobView, data: str, given: Sequence[str]) ->
     # With a cost, the recipe is valid, or `why_inconsistent` would have refused the job.
     if job.privacy_cost is not None and (approved is None or CELLWISE in approved):
         read_as = hints_for_job(JobSpec.of(job).recipe, read_as)
+    is_new_private = job.privacy_cost is not None and approved is None
+    read_as = await asyncio.to_thread(chooser.with_row_choice, chosen, read_as, is_new_private=is_new_private)
     return Hints(read_as, tuple(notes))
 
 

@@ -4,7 +4,7 @@ from typing import Annotated, Any, Final
 
 from pydantic import Field
 
-from node.app.operations.arguments import APPROVAL_DATA, FormFile, Id, Number, Text, Texts, Upload
+from node.app.operations.arguments import APPROVAL_DATA, Accept, FormFile, Id, Number, Text, Texts, Upload
 from node.app.operations.roles import ADMIN, APPROVER, EVERYONE, Rule
 from node.app.operations.row import Form, Method, Operation, Read
 
@@ -14,7 +14,7 @@ _ID_FILE = Annotated[
 ]
 _DATA_FILE = Annotated[list[Upload], Field(max_length=1, description="The table, or another file. It is required.")]
 _DESCRIPTION = {"name": Text, "label": Text, "purpose": Text}
-_READING = {"read_as": Texts, "accept_header": bool}
+_READING = {"read_as": Texts, "accept_header": bool, "accept": Accept}
 _REBUILT = Annotated[list[Text], Field(max_length=1, description="One data set. Default: all that are out of date.")]
 """A named data set is always rebuilt, so the call that confirms a second one would repeat the first."""
 _EXCLUSION_CHOICES = {"read_as": Texts, "also": Texts}
@@ -57,9 +57,9 @@ ROWS: Final = (
         Method(
             "Update the data sets that are out of date. Each step has its own question, and a confirmed call resumes.",
             dict[str, Any],
-            optional={"names": _REBUILT, "relink": bool},
+            optional={"names": _REBUILT, "relink": bool, "accept": Accept},
         ),
-        form=Form(optional={"names": Texts | Text}),
+        form=Form(optional={"names": Texts | Text, "accept": Accept}),
         commands=("data rebuild",),
     ),
     Operation("data.lineage", Rule(("auditor", "approver")), "records"),

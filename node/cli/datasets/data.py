@@ -19,6 +19,7 @@ from node.app.text.units import counted
 from node.base.messages import Message
 from node.cli.basics import (
     INTEGER_MAX,
+    Accept,
     CommandError,
     Json,
     Yes,
@@ -68,7 +69,8 @@ def add(
     schema: Annotated[
         str | None,
         typer.Option(
-            help="A registered schema (OWNER/NAME or OWNER/NAME/VERSION). The data is added only if it is valid."
+            help="A registered schema (OWNER/NAME or OWNER/NAME/VERSION). The data is added only if it is valid. "
+            "Default: that of the latest version."
         ),
     ] = None,
     replicas: Annotated[
@@ -76,6 +78,7 @@ def add(
     ] = 0,
     read_as: ReadAs = None,
     accept_header: AcceptHeader = False,
+    accept: Accept = None,
     revert: Annotated[
         bool, typer.Option("--revert", help="Add the file even if a version before the latest has the same content.")
     ] = False,
@@ -107,6 +110,7 @@ def add(
                 "replicas": replicas,
                 "progress": bar,
                 "accept_header": accept_header,
+                "accept": accept or (),
             }
             if path is not None:
                 return await member.data.add(
@@ -125,7 +129,12 @@ def add(
 
 
 def refresh(
-    context: typer.Context, name: Name, accept_header: AcceptHeader = False, yes: Yes = False, json: Json = False
+    context: typer.Context,
+    name: Name,
+    accept_header: AcceptHeader = False,
+    accept: Accept = None,
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Add a new version of a data set by running its database query again.
 
@@ -137,7 +146,7 @@ def refresh(
     with _printing_misfits(json), row_bar("reading", quiet=json) as bar:
         result = call_member(
             context.obj,
-            lambda member: member.data.refresh(name, accept_header=accept_header, progress=bar),
+            lambda member: member.data.refresh(name, accept_header=accept_header, accept=accept or (), progress=bar),
             yes=yes,
             json=json,
         )
@@ -316,6 +325,7 @@ def extract(
     version: Annotated[
         int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
+    accept: Accept = None,
     json: Json = False,
 ) -> None:
     """Decrypt a data set and write out its original files.
@@ -326,7 +336,10 @@ def extract(
     Example: lepton data extract patients --to restored
     """
     with byte_bar("extracting", quiet=json) as bar:
-        result = call_member(context.obj, lambda member: member.data.extract(name, to, version=version, progress=bar))
+        result = call_member(
+            context.obj,
+            lambda member: member.data.extract(name, to, version=version, accept=accept or (), progress=bar),
+        )
     if json:
         print_json({"version": result.version, "files": [str(path) for path in result.files]})
     else:

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 import typer
 
 from node.api.data_results import Joined
-from node.cli.basics import Json, Yes, print_json, print_text
+from node.cli.basics import Accept, Json, Yes, print_json, print_text
 from node.cli.common import call_member
 from node.cli.datasets.table import derived_summary
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
@@ -38,6 +38,7 @@ def join(
     ] = None,
     read_as: ReadAs = None,
     accept_header: AcceptHeader = False,
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -62,6 +63,7 @@ def join(
             purpose=purpose,
             read_as=read_as or (),
             accept_header=accept_header,
+            accept=accept or (),
         ),
         yes=yes,
         json=json,
@@ -85,6 +87,7 @@ def rebuild(
             "minute, it says for whom, and fails. Run it again to resume.",
         ),
     ] = False,
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -101,7 +104,10 @@ def rebuild(
     Example: lepton data rebuild --relink
     """
     results = call_member(
-        context.obj, lambda member: member.data.rebuild(names or (), relink=relink), yes=yes, json=json
+        context.obj,
+        lambda member: member.data.rebuild(names or (), relink=relink, accept=accept or ()),
+        yes=yes,
+        json=json,
     )
     if json:
         print_json({name: _as_json(result) for name, result in results.items()})

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import typer
 
 from node.app.authoring.files.schemafile import RARE_ROWS, rare_categories, read_schema_file
-from node.cli.basics import CommandError, Json, Yes, console, print_json, print_table, sanitize, write_out
+from node.cli.basics import Accept, CommandError, Json, Yes, console, print_json, print_table, sanitize, write_out
 from node.cli.common import call_member, publish
 from node.cli.daemon import print_truncation_hint
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
@@ -33,6 +33,7 @@ def new(
     name: Annotated[str | None, typer.Option(help="The schema name. Default: derived from the file name.")] = None,
     read_as: ReadAs = None,
     accept_header: AcceptHeader = False,
+    accept: Accept = None,
 ) -> None:
     """Draft a schema file from a table.
 
@@ -46,7 +47,12 @@ def new(
         draft = call_member(
             context.obj,
             lambda member: member.schemas.draft(
-                table, name=name or "", read_as=read_as or (), accept_header=accept_header, progress=bar
+                table,
+                name=name or "",
+                read_as=read_as or (),
+                accept_header=accept_header,
+                accept=accept or (),
+                progress=bar,
             ),
         )
     columns = draft.columns
@@ -83,6 +89,7 @@ def new(
 def register(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The schema file (TOML).")],
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -97,7 +104,7 @@ def register(
         _show_columns(read_schema_file(file).columns)
     publish(
         context.obj,
-        lambda member: member.schemas.register(file),
+        lambda member: member.schemas.register(file, accept=accept or ()),
         yes=yes,
         json=json,
         done=f"Registered the schema in {file}. To see its version, run: lepton schema list",

@@ -15,6 +15,7 @@ from node.base.config_files import read_config_text
 from node.base.file_limits import OversizedError
 from node.cli.basics import (
     INTEGER_MAX,
+    Accept,
     CommandError,
     Json,
     Yes,
@@ -49,6 +50,7 @@ def check(
         int, typer.Option(min=0, max=1_000, help="Number of example rows to show per column and rule.")
     ] = 3,
     read_as: ReadAs = None,
+    accept: Accept = None,
     json: Json = False,
 ) -> None:
     """Validate a table against a schema.
@@ -62,7 +64,13 @@ def check(
         checked = call_member(
             context.obj,
             lambda member: member.data.check(
-                table, schema, version=version, examples=examples, read_as=read_as or (), progress=bar
+                table,
+                schema,
+                version=version,
+                examples=examples,
+                read_as=read_as or (),
+                accept=accept or (),
+                progress=bar,
             ),
         )
     if json:
@@ -101,6 +109,7 @@ def convert(
         int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
     read_as: ReadAs = None,
+    accept: Accept = None,
     yes: Yes = False,
 ) -> None:
     """Convert a table to another format, units or column names.
@@ -128,6 +137,7 @@ def convert(
                     schema=schema,
                     version=version,
                     read_as=read_as or (),
+                    accept=accept or (),
                     progress=bar,
                 ),
                 yes=yes,

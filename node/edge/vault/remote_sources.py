@@ -10,7 +10,8 @@ import shutil
 from collections.abc import Mapping
 from pathlib import Path, PurePath, PurePosixPath
 
-from node.base.parquet_folders import PartsError, folders_of_parts, require_current
+from node.base.messages import Message
+from node.base.parquet_folders import PartsError, folders_of_parts, require_current, versioned_part_notes
 from node.edge.vault.backends import RETRY_S, open_remote
 from node.edge.vault.errors import SourceRefused
 from node.edge.vault.images import IMAGE_SUFFIXES
@@ -31,7 +32,7 @@ class RemoteSource:
         self._is_cancelled = False
 
     def download(self, target: Path) -> list[str]:
-        """Copy it to `target`, and return warnings for its owner. Raises `SourceRefused`, `OSError`."""
+        """Copy it to `target`, and return the findings for its owner. Raises `SourceRefused`, `OSError`."""
         objects = self._store.objects()
         for _ in range(DOWNLOADS_MAX):
             warnings = self._check(objects)
@@ -60,7 +61,7 @@ class RemoteSource:
 
     def _check(self, objects: Mapping[str, RemoteObject]) -> list[str]:
         if "" in objects:
-            return []
+            return self._check_file()
         for name in objects:
             if not {"", ".", ".."}.isdisjoint(name.split("/")):
                 raise OSError(f"{self._url} has an object whose name is no valid path: {name!r}")
@@ -74,10 +75,21 @@ class RemoteSource:
         if not folders.denied:
             return []
         return [
-            f"Could not check whether {self._url} is part of a Delta Lake, Iceberg or Hudi table, because the "
-            "credentials may not list the folders above it. If it is, its files include deleted rows: add an export "
-            "of the table's current version instead."
+            Message.finding(
+                "versioned-table-unchecked",
+                "Could not check whether {url} is part of a Delta Lake, Iceberg or Hudi table, because the "
+                "credentials may not list the folders above it. If it is, its files include deleted rows: add an "
+                "export of the table's current version instead.",
+                url=self._url,
+            )
         ]
+
+    def _check_file(self) -> list[str]:
+        """Credentials for one file commonly list no folder, so that is no finding."""
+        folders = _RemoteFolders(self._store, self._url, {})
+        if folders.root.suffix.lower() != ".parquet":
+            return []
+        return list(versioned_part_notes(folders.root, folders))
 
     def _copy(self, objects: Mapping[str, RemoteObject], target: Path) -> None:
         for name, listed in objects.items():

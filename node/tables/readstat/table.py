@@ -97,7 +97,11 @@ def _padding_doubts(source: TableSource, last_chunk: Sequence[Any]) -> dict[str,
         file.seek(source.size_bytes - 1)
         if file.read(1) != b"\0" or any(values[-1].as_py() for values in last_chunk):
             return {}
-    return {"": "the last rows have only zeros, and may be the file's padding: check the number of rows"}
+    return {
+        "": Message.finding(
+            "rows-of-padding", "the last rows have only zeros, and may be the file's padding: check the number of rows"
+        )
+    }
 
 
 def _scan(
@@ -130,12 +134,25 @@ def _notes(file_kind: str, columns: Sequence[Column], read_as: ReadAs) -> Iterat
     for column in columns:
         name, labels = column.variable.name, column.meaningful_labels
         if column.is_labelled and len(set(labels.values())) < len(labels):
-            yield f"column {name} has several codes with the same label, which are read as one category"
+            yield Message.finding(
+                "format-detected",
+                "column {column} has several codes with the same label, which are read as one category",
+                column=name,
+            )
         if labels and not column.is_labelled and not read_as.codes:
             shown = [f"{str(code).removesuffix('.0')} = {label!r}" for code, label in labels.items()]
-            yield f"column {name} is read without its value labels ({listed(shown, 'labels')})"
+            yield Message.finding(
+                "format-ignored",
+                "column {column} is read without its value labels ({labels})",
+                column=name,
+                labels=listed(shown, "labels"),
+            )
         if column.has_invalid_dates:
-            yield f"column {name} has a date format, but values outside the years 1 to 9999, which stay numbers"
+            yield Message.finding(
+                "format-ignored",
+                "column {column} has a date format, but values outside the years 1 to 9999, which stay numbers",
+                column=name,
+            )
     ignored = [
         f"{column.variable.name} ({column.variable.format!r})"
         for column in columns
@@ -143,4 +160,9 @@ def _notes(file_kind: str, columns: Sequence[Column], read_as: ReadAs) -> Iterat
     ]
     if ignored:
         cause = "" if file_kind == "dta" else "; Lepton doesn't read SAS format catalogs (.sas7bcat)"
-        yield f"the stored values are read, without their format, in {listed(ignored)}{cause}"
+        yield Message.finding(
+            "format-ignored",
+            "the stored values are read, without their format, in {columns}{cause}",
+            columns=listed(ignored),
+            cause=cause,
+        )

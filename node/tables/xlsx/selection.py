@@ -8,7 +8,7 @@ from itertools import chain
 
 from node.base.file_limits import SHEET_COLUMNS_MAX, SHEET_ROWS_MAX
 from node.base.messages import Message
-from node.base.read_hints import ALL_ROWS, HIDDEN_ROWS, TABLE_RANGE, VISIBLE_ROWS
+from node.base.read_hints import ALL_ROWS, HIDDEN_ROWS, VISIBLE_ROWS
 from node.tables.errors import TableError
 from node.tables.raw import listed
 from node.tables.read_as import ReadAs
@@ -88,7 +88,7 @@ def select_cells(archive: Archive, sheet: Sheet, marks: Marks, read_as: ReadAs) 
     totals = sorted(row for row in {*chain(*declared), *computed} if area.first <= row <= area.last)
     if totals:
         numbers = listed([str(row) for row in totals], "rows")
-        notes.append(Message.note("totals-skipped", "skipped the totals in row {rows} of the sheet", rows=numbers))
+        notes.append(Message.finding("totals-skipped", "skipped the totals in row {rows} of the sheet", rows=numbers))
     merged = [each.within(area) for each in sorted(marks.merged) if area.has(each.first, each.column)]
     return Selection(area, chosen.names, merged, frozenset(row - area.first + 1 for row in totals), tuple(notes))
 
@@ -96,13 +96,13 @@ def select_cells(archive: Archive, sheet: Sheet, marks: Marks, read_as: ReadAs) 
 def hidden_notes(count: int, read_as: ReadAs) -> list[str]:
     """What the owner should know about the rows that the sheet hides."""
     if read_as.visible_only:
-        return [Message.note("hidden-rows-skipped", "skipped the hidden rows ({count})", count=count)]
+        return [Message.finding("hidden-rows-skipped", "skipped the hidden rows ({count})", count=count)]
     if read_as.visible_only is not None or not count:
         return []
     warning = Message.finding(
         HIDDEN_ROWS,
-        "the sheet hides {count} of its rows, as a filter does, but all are read. To read only the visible rows, pass "
-        "{visible}. To confirm all, pass {all}",
+        "the sheet hides {count} of its rows, as a filter does. To read only the visible rows, pass {visible}. To read "
+        "all, pass {all}",
         count=count,
         visible=Message.remedy("read_as", VISIBLE_ROWS),
         all=Message.remedy("read_as", ALL_ROWS),
@@ -153,7 +153,7 @@ def _range_notes(chosen: DeclaredTable, tables: Sequence[DeclaredTable], marks: 
         return []
     others = [str(table.area) for table in tables if table is not chosen]
     warning = Message.finding(
-        TABLE_RANGE,
+        "table-range",
         "reading only the Excel table in {table}, although the sheet has values in {used}{others}. To read other "
         "cells, pass {option}",
         table=_shown_range(chosen),

@@ -6,6 +6,7 @@ Functions raise `OSError`.
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from node.app.consent.datasets.fetch_versions import latest_covered
 from node.app.consent.datasets.fetched import grants_for_data
@@ -22,6 +23,8 @@ from node.core.permits.lineage import Derivation, Lineage, Step
 from node.edge.vault.records import received_owners
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
+
+OUTDATED_CODES: Final = ("copy-outdated", "join-outdated", "partner-match-outdated", "relink-needed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,19 +80,30 @@ class Derivations:
             return True
         return any(self.is_linked(each) and self.is_outdated(each) for each in involved)
 
-    def warnings(self, outdated: Sequence[str]) -> list[str]:
-        """Like `warning`, but with one message for all that the same command updates."""
-        own = [data for data in outdated if data not in self.stale_copies and not self.other_proposer(data)]
-        relinked = [data for data in own if self.needs_others(data)]
-        if len(relinked) < 2:
-            return [self.warning(data) for data in outdated]
-        shared = Message.finding(
-            "relinks-needed",
-            "{names} are out of date, because a source has changed. To repeat their linkages and fetches, run: "
-            "{lepton data rebuild} --relink",
-            names=", ".join(data.partition("/")[2] for data in relinked),
-        )
-        return [shared, *(self.warning(data) for data in outdated if data not in relinked)]
+    def notices(self, outdated: Sequence[str]) -> list[str]:
+        """What a command says about those that it leaves out of date, with one message for each remedy."""
+        by_remedy: dict[str, list[str]] = {}
+        for data in outdated:
+            by_remedy.setdefault(self._remedy(data), []).append(data.removeprefix(f"{self.org}/"))
+        return [
+            Message.finding(
+                "rebuild-needed", "now out of date: {names}. {remedy}", names=", ".join(names), remedy=remedy
+            )
+            for remedy, names in by_remedy.items()
+        ]
+
+    def _remedy(self, data: str) -> str:
+        if proposer := self.other_proposer(data):
+            return Message.note("update-by-partner", "Ask {org} to repeat the linkage", org=proposer)
+        if self.needs_others(data):
+            return Message.note(
+                "update-by-relink", "To repeat linkages and fetches, run: {lepton data rebuild} --relink"
+            )
+        return Message.note("update-by-rebuild", "To update, run: {lepton data rebuild}")
+
+    def findings(self, data: str) -> list[str]:
+        """What stops a new use of the data set: its `warning`, if it is out of date."""
+        return [self.warning(data)] if self.is_outdated(data) else []
 
     def warning(self, data: str) -> str:
         """For a data set that is out of date. It names no source, because analysts may see it."""
