@@ -100,9 +100,9 @@ async def _details(method: str, request: Request, member: Member, **arguments: A
     return {**details, "notes": await visible_notes(member, request, details["id"], details["notes"])}
 
 
-async def _propose_study(request: Request, member: Member, text: str) -> Outcome:
+async def _propose_study(request: Request, member: Member, text: str, **options: Any) -> Outcome:
     with staged_text("study.toml", text) as file:
-        return await member.studies.propose(file)
+        return await member.studies.propose(file, **options)
 
 
 async def _amend_study(request: Request, member: Member, text: str | None = None, **changes: Any) -> Outcome:
