@@ -92,7 +92,7 @@ def similar_groups(plan: Plan, frame: Frame, kept: NDArray[np.bool_]) -> Iterato
                 yield Message.finding(
                     "similar-groups",
                     "a group of {column} and one of {other} differ by fewer than {k} of your rows, whose values "
-                    "two queries could reveal. Unless you accept that, pass {omit}",
+                    "two queries could reveal. To take part without it, pass {omit}",
                     column=name,
                     other=other,
                     k=plan.k,

@@ -235,9 +235,13 @@ def _draft(
         left_out,
         (
             *notes,
-            *(f"{name}: {note}" for name in columns for note in entries[name].notes),
             *(
-                Message.note("column-left-out", "left out {column!r}: {reason}", column=name, reason=reason)
+                Message.finding("draft-assumes", "{column}: {assumption}", column=name, assumption=note)
+                for name in columns
+                for note in entries[name].notes
+            ),
+            *(
+                Message.finding("column-left-out", "left out {column!r}: {reason}", column=name, reason=reason)
                 for name, reason in left_out.items()
             ),
         ),

@@ -62,16 +62,20 @@ def unconfirmed_levels(added: Added, plan: Plan, choices: Choices) -> Iterator[s
             )
 
 
-def describe_levels(added: Added) -> Iterator[str]:
-    """The notes for the owner."""
-    for name, levels in added.items():
+def describe_levels(added: Added, plan: Plan, choices: Choices) -> Iterator[str]:
+    """The findings about the common levels that the owner has not named. `unconfirmed_levels` has the rare ones."""
+    for name, rows in added.items():
+        unnamed = [level for level in rows if level not in choices.real.get(name, ())]
+        levels = [level for level in unnamed if plan.may_add_level(level, rows[level])]
+        if not levels:
+            continue
         yield Message.finding(
             LEVELS_PUBLISHED,
             "{column}: approving adds {values} to the plan, permanently and for all members to read. If that is "
             "another spelling of a level, recode it. To keep it private, pass {missing}",
             column=name,
             values=listed(levels),
-            missing=remedy("missing", name, next(iter(levels))),
+            missing=remedy("missing", name, levels[0]),
         )
 
 

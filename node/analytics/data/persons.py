@@ -76,8 +76,11 @@ def _plain_form(text: str) -> str:
     return text.upper() if number is None else number[1]
 
 
-def unit_notes(column: PersonColumn | None) -> tuple[str, ...]:
-    """A warning if a person id repeats, for a private study without a unit."""
+def unit_notes(column: PersonColumn | None, *, is_draft: bool = False) -> tuple[str, ...]:
+    """A finding if a person id repeats, for a private study without a unit.
+
+    Only a draft stops. One row can repeat an id, and the other members would see that an approval has stopped.
+    """
     if column is None:
         return ()
     purpose = Message.note("to-protect-persons", "To protect persons")
@@ -85,7 +88,7 @@ def unit_notes(column: PersonColumn | None) -> tuple[str, ...]:
         purpose = Message.note("if-ids-are-persons", "If they identify persons")
     return (
         Message.finding(
-            "study-protects-rows",
+            "study-needs-unit" if is_draft and not column.is_guess else "study-protects-rows",
             "this study's ε protects one row, not one person, but column {column} has only {persons:,} ids in "
             "{rows:,} rows. {purpose}, draft it with: {lepton study new} --unit {unit}",
             column=column.name,
@@ -118,7 +121,7 @@ def person_notes(column: PersonColumn | None, k: int, *, is_exact: bool = False)
             "repeated-persons",
             "column {column} has only {persons:,} ids in {rows:,} rows. The disclosure rules count rows, so k = {k} "
             "rows may be one person, and standard errors and p-values assume independent rows. Use a table with one "
-            "row per person, unless you accept that",
+            "row per person",
             column=column.name,
             persons=column.persons,
             rows=column.rows,

@@ -82,10 +82,10 @@ def draft_private_plan(
     notes = (
         *(note for note in guarded.notes if not has_code(note, *inapplicable)),
         *(
-            Message.note("column-left-out", "left out {column!r}: {reason}", column=name, reason=why)
+            Message.finding("column-left-out", "left out {column!r}: {reason}", column=name, reason=why)
             for name, why in left_out.items()
         ),
-        *unit_notes(person),
+        *unit_notes(person, is_draft=True),
         "the draft's ranges, levels and missing codes come from your rows, and ε does not cover them. Replace them "
         "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",
     )

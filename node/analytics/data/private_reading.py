@@ -22,6 +22,7 @@ from node.analytics.data.private_rows import without_infinities
 from node.analytics.data.reading import (
     SiteRows,
     describe_absent,
+    describe_empty,
     describe_misfit,
     describe_suspected,
     open_columns,
@@ -291,16 +292,17 @@ def _notes(plan: Plan, frame: Frame, readers: dict[str, _Reader], choices: Choic
         low, high = plan.numeric(name).range or (-np.inf, np.inf)
         if outside := int(np.count_nonzero((values < low) | (values > high))):
             notes.append(
-                f"{name}: {rows_text(outside)} outside the range {low:g} to {high:g}, to which means and models clip"
+                Message.finding(
+                    "study-clips-values",
+                    "{column}: {rows} outside the range {low:g} to {high:g}, to which means and models clip",
+                    column=name,
+                    rows=rows_text(outside),
+                    low=low,
+                    high=high,
+                )
             )
     if empty := [name for name in plan.columns if name not in choices.omit and not frame.present(name).any()]:
-        notes.append(
-            Message.finding(
-                "columns-all-missing",
-                "every value of {columns} is missing, so models with it use no rows of this site",
-                columns=listed(empty),
-            )
-        )
+        notes.append(describe_empty(empty))
     if isinstance(ids := readers.get(plan.unit or ""), _Ids):
         if unknown := int(np.count_nonzero(~frame.present(ids.name))):
             notes.append(

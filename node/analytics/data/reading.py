@@ -251,6 +251,15 @@ def describe_absent(name: str, source: TableSource, plan: Plan) -> str:
     )
 
 
+def describe_empty(columns: Sequence[str]) -> str:
+    """The finding about columns that the table has, but without any value."""
+    return Message.finding(
+        "columns-all-missing",
+        "every value of {columns} is missing, so models with it use no rows of this site",
+        columns=listed(columns),
+    )
+
+
 def _code_notes(reader: Reader) -> list[str]:
     notes = [
         Message.finding(

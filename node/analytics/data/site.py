@@ -20,7 +20,7 @@ from node.analytics.data.computed_columns import with_formula_columns
 from node.analytics.data.deriving import isolating_derived, similar_groups
 from node.analytics.data.private_reading import read_private
 from node.analytics.data.private_rows import select_private
-from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
+from node.analytics.data.reading import SiteRows, describe_empty, describe_suspected, read_rows, rows_text
 from node.analytics.data.row_sets import Numbering, Record, RowSet, is_small
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
@@ -136,7 +136,7 @@ def _check_site(
             "use more data, or drop fewer rows"
         )
     missing = {name: numbering.from_mask(~frame.present(name)) & kept for name in plan.columns}
-    notes = [*table.notes, *_column_notes(table, missing, plan.k, choices.omit)]
+    notes = [*table.notes, *_column_notes(table, missing, choices.omit)]
     if dropped := frame.rows - kept.bit_count():
         notes.append(f"dropped {rows_text(dropped)} from the whole study; results warn that some site dropped rows")
     incomplete = tuple(name for name, rows in missing.items() if rows)
@@ -145,7 +145,11 @@ def _check_site(
     if plan.disclosure != "guarded":
         return site
     problems = (*problems, *isolating_derived(plan, frame, table.kept, choices.omit))
-    site = replace(site, problems=problems, notes=(*notes, *similar_groups(plan, frame, table.kept)))
+    site = replace(
+        site,
+        problems=problems,
+        notes=(*notes, *_constant_notes(table, plan.k), *similar_groups(plan, frame, table.kept)),
+    )
     return _check_cohorts(site, _decode(history), owners)
 
 
@@ -226,10 +230,16 @@ def _remainder_notes(
     if (found := row_sets.small_remainder(labels, cohorts, kept, k)) is None:
         return []
     whole, first, second = (labels[rows] for rows in found)
-    return [
-        f"subtracting {first} and {second} from {whole} leaves fewer than {k} of your rows, whose values three queries "
-        "could reveal. Unless you accept that, refuse the study"
-    ]
+    finding = Message.finding(
+        "cohorts-leave-few-rows",
+        "subtracting {first} and {second} from {whole} leaves fewer than {k} of your rows, whose values three queries "
+        "could reveal. Have the cohorts changed, or refuse the study",
+        first=first,
+        second=second,
+        whole=whole,
+        k=k,
+    )
+    return [finding]
 
 
 def _trimming_note(losses: Mapping[str, int], k: int) -> str:
@@ -289,7 +299,7 @@ def _remedies(
     return notes
 
 
-def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], k: int, omitted: Collection[str]) -> list[str]:
+def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], omitted: Collection[str]) -> list[str]:
     notes, rows = [], int(table.kept.sum())
     if omitted:
         notes.append(
@@ -300,7 +310,11 @@ def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], k: int, omitte
             )
         )
     if empty := [name for name in missing if name not in omitted and missing[name].bit_count() == rows]:
-        notes.append(f"every value of {listed(empty)} is missing, so models with it use no rows of this site")
+        notes.append(describe_empty(empty))
+    return notes
+
+
+def _constant_notes(table: SiteRows, k: int) -> list[str]:
     isolating = []
     for name, numbers in table.frame.numbers.items():
         values = numbers[table.kept & ~np.isnan(numbers)]
@@ -308,15 +322,14 @@ def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], k: int, omitte
         distinct, counts = np.unique(values[: 2 * k], return_counts=True)
         if len(values) >= 2 * k and 0 < np.count_nonzero(values != distinct[counts.argmax()]) < k:
             isolating.append(name)
-    if isolating:
-        notes.append(
-            Message.note(
-                "columns-nearly-constant",
-                "all but fewer than {k} rows have the same value of {columns}, so results could single out the "
-                "others. To take part without such a column, pass {omit}",
-                k=k,
-                columns=listed(isolating),
-                omit=remedy("omit", isolating[0]),
-            )
-        )
-    return notes
+    if not isolating:
+        return []
+    finding = Message.finding(
+        "columns-nearly-constant",
+        "all but fewer than {k} rows have the same value of {columns}, so results could single out the others. To "
+        "take part without such a column, pass {omit}",
+        k=k,
+        columns=listed(isolating),
+        omit=remedy("omit", isolating[0]),
+    )
+    return [finding]

@@ -231,7 +231,7 @@ class Plan(Strict):
     exclusive: StrictBool = True
     """Whether a guarded study's queries give each owner a veto over studies of the other owners' tables without it.
 
-    Drafts write `false`, which needs protocol version 5. See docs/disclosure.md#several-studies-of-one-table.
+    Each owner must accept `false`, which needs protocol version 5. See docs/disclosure.md#several-studies-of-one-table.
     """
     columns: dict[Name, Column] = Field(max_length=COLUMNS_MAX)
     """Each is a table `[columns.NAME]`. One with `levels` is categorical."""

@@ -20,6 +20,7 @@ from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.frame import Frame
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
 from node.analytics.worker.predictions import with_predictions
+from node.base.findings.acceptance import unaccepted
 from node.base.messages import has_code
 from node.base.read_hints import layout_warnings
 from node.base.sandbox.data_digests import data_digest
@@ -68,7 +69,7 @@ class Worker:
         site = self._site(request.table, plan, history)
         if site.plan.disclosure == "private":
             return _private_review(site, request), ()
-        notes, vetoes = site.notes[:NOTES_MAX], dict(site.vetoes)
+        notes, vetoes = _first_notes(site), dict(site.vetoes)
         if request.again:
             notes += person_notes(
                 find_person_column(source, read_as), site.plan.k, is_exact=site.plan.disclosure == "exact"
@@ -77,7 +78,7 @@ class Worker:
             rows=site.rows,
             incomplete=site.incomplete,
             vetoes=vetoes,
-            notes=(*notes, *describe_levels(added)),
+            notes=(*notes, *describe_levels(added, site.plan, site.choices)),
             problems=(*site.problems, *unconfirmed_levels(added, site.plan, site.choices)),
             levels={name: tuple(own) for name, own in added.items()},
         ), ()
@@ -112,6 +113,11 @@ class Worker:
                 raise AnalyticsError(f"{path.name} changed while it was being read")
             self._loaded = key, site
         return self._loaded[1]
+
+
+def _first_notes(site: Site) -> tuple[str, ...]:
+    """A long list is cut off, but never loses a finding that stops the approval."""
+    return (*site.notes[:NOTES_MAX], *unaccepted(site.notes[NOTES_MAX:], ()))
 
 
 def _private_review(site: Site, request: Load) -> Loaded:

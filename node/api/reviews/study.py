@@ -51,11 +51,8 @@ def _only_the_change(review: Review) -> Review:
     """For a refresh. This member has approved the other answers before."""
     changing = tuple(row for row in review.summary if row[0] in _REFRESH_LABELS)
     unchanged = tuple(row for row in review.summary if row[0] not in _REFRESH_LABELS)
-    accepted = [note for note in review.warnings if has_code(note, "study-not-exclusive")]
-    others = [note for note in review.warnings if note not in accepted]
-    warnings = tuple(sorted(others, key=lambda note: not has_code(note, "version-changes")))
-    details = (*(("", note) for note in accepted), *unchanged, *review.details)
-    return replace(review, summary=changing, warnings=warnings, details=details)
+    warnings = tuple(sorted(review.warnings, key=lambda note: not has_code(note, "version-changes")))
+    return replace(review, summary=changing, warnings=warnings, details=(*unchanged, *review.details))
 
 
 def _leaves(study: Study) -> Iterator[str]:

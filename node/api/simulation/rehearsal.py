@@ -46,7 +46,7 @@ from node.base.parquet_folders import is_parquet_folder
 from node.base.read_hints import hints_for_copy
 from node.learning.data.split import write_table
 from node.learning.data.table import read_table
-from node.tables import as_text, file_source, open_rows, parse_read_as, plain
+from node.tables import as_text, file_source, parse_read_as, plain
 from node.tables.matching import match_names
 
 
@@ -169,9 +169,10 @@ class Rehearsal(Queries):
         if not split_by:
             return dict(zip(site_names(data), (path for _, path in data), strict=True)), read_as
         folder = Path(tempfile.mkdtemp(dir=self._scratch))
+        notes: list[str] = []
+        parts = divide(Division(split_by, None, read_as), data[0][1], folder, None, lambda _note: None, notes.append)
         # The parts are copies, which no longer show what is doubtful about the file.
-        require_accepted(open_rows(file_source(data[0][1]), for_analysis=True, read_as=parse_read_as(read_as)).notes)
-        parts = divide(Division(split_by, None, read_as), data[0][1], folder, None, lambda _note: None)
+        require_accepted(notes)
         return dict(parts), hints_for_copy(read_as)
 
     def _draft(self, paths: Mapping[str, Path], read_as: tuple[str, ...]) -> tuple[Plan, tuple[str, ...]]:

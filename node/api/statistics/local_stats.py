@@ -149,6 +149,8 @@ class LocalStats(Queries):
         else:
             rows = read_rows(source, plan, choices, self._read_as)
         require_accepted(rows.notes)
+        if rows.suspected:
+            raise AnalyticsError(*describe_suspected(rows.suspected))
         if (
             not private
             and isinstance(query, Glm)
@@ -174,11 +176,7 @@ class LocalStats(Queries):
         if declared is None or private:
             # Without a study, the groups need not be persons. A private study has its own note on them.
             result.pop("identifiers", None)
-        notes = (
-            *left_out,
-            *_for_report(rows.notes),
-            *describe_suspected(rows.suspected),
-        )
+        notes = (*left_out, *_for_report(rows.notes))
         if cohort is not None and (lacking := [each for each in incomplete if each not in complete_in(base)]):
             notes += (f"Also excluded from cohort {cohort}: rows with a missing value in {listed(lacking)}.",)
         return StatsResult(build_report(result, analysis), notes=notes)

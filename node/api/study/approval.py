@@ -35,7 +35,8 @@ async def submit_approval(
         lines = list(review["problems"])
         # A resumption names its data as NAME@NUMBER.
         data = await chosen_version(session, review["data"].partition("@")[0], review.get("version"))
-        if findings := unaccepted(study_review(details, data, review["notes"]).warnings, ACCEPTED.get()):
+        # The daemon's problems have its own findings. These are about the data set's purpose and sources.
+        if findings := unaccepted(study_review(details, data).warnings, ACCEPTED.get()):
             lines.append(stop_message(findings))
         raise DaemonRefused(await naming_study(session, Message("\n").join(lines), details["id"]))
 

@@ -34,7 +34,7 @@ def column_notes(state: Readable, plan: Plan, owners: Sequence[str]) -> list[str
         elif absent:
             lacking[absent].append(f"{owner}/{name}")
     notes = [
-        Message.note(
+        Message.finding(
             "owners-lack-columns",
             "the owners' closest data sets lack {columns}: {data_sets}. They can approve with other data or omit these "
             "columns, or you can amend the study",
@@ -46,7 +46,7 @@ def column_notes(state: Readable, plan: Plan, owners: Sequence[str]) -> list[str
     # If nobody has registered one, the study is meant for files.
     if 0 < len(unknown) < len(owners):
         notes.append(
-            Message.note(
+            Message.finding(
                 "owners-without-table",
                 "the catalog has no table of {owners}, so it cannot tell whether they have the columns",
                 owners=", ".join(unknown),

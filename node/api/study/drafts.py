@@ -7,7 +7,6 @@ from functools import partial
 from pathlib import Path
 
 from node.analytics.data.draft import Draft, require_epsilon
-from node.analytics.spec.compatibility import EXCLUSIVE_SINCE
 from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.names import closest
 from node.api.datasets.column_names import check_draft_header
@@ -73,9 +72,6 @@ async def draft_study(
     require_accepted(draft.notes)
     study = new_study(request.name or f"Study of {subject}", draft, owners, request.analysts, today, purpose)
     protocol = await session.known_protocol()
-    # As with other recent keys, `propose` explains it if the network turns out to be older.
-    if protocol is None or protocol >= EXCLUSIVE_SINCE:
-        study = study.model_copy(update={"plan": study.plan.model_copy(update={"exclusive": False})})
     if protocol is not None:
         known = tuple(name for name in study.queries if KINDS[name].protocol <= protocol)
         study = study.model_copy(update={"queries": known})

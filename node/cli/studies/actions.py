@@ -43,10 +43,6 @@ Ranges = Annotated[
     typer.Option("--range", metavar="COLUMN=LOW,HIGH", help="A public range, for a private study. May be repeated."),
 ]
 DISCLOSURE_HELP = "guarded, or exact for R's results on the pooled rows, if the owners trust the analysts."
-LEVELS_NOTE = (
-    "This study is guarded, which withholds small groups. --disclosure exact gives trusted analysts R's full results, "
-    "and --disclosure private adds noise that protects against any analyst."
-)
 WHY_HELP = "The reason. It is recorded on the ledger, where all members can read it."
 
 
@@ -120,8 +116,6 @@ def new(
     write_out(out, draft.text)
     for note in draft.notes:
         print_note(note)
-    if disclosure == "guarded":
-        print_note(LEVELS_NOTE)
     print_text(f"Wrote {out}. Review it, then run: {suggest('study propose')} {shlex.quote(str(out))}")
 
 

@@ -199,7 +199,8 @@ def omission_notes(earlier: Sequence[Earlier], plan: Plan, omit: Collection[str]
         switched = {*spellings(old.stored.parsed.omit, plan.columns)} ^ {*omit}
         changed |= {name for name in switched if name in old.columns or spellings([name], old.columns)}
     risk = "your own sums despite the masks, even counts below k"
-    notes = [f"a query of an omitted column lacks your rows, so comparing it with others can reveal {risk}"]
+    template = "a query of an omitted column lacks your rows, so comparing it with others can reveal {risk}"
+    notes = [Message.finding("omission-reveals-sums", template, risk=risk)]
     warning = Message.finding(
         "omissions-changed",
         "you change whether you omit {columns}, after the study has had queries. Repeating one of them can "

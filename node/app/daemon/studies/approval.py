@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.names import listed
 from node.analytics.spec.plan import NumericColumn
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.datasets.beneficiaries import beneficiary_notes
@@ -25,8 +24,8 @@ from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.stored_approvals import Completion, read_selection
 from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.daemon.data_choice import DataChooser
+from node.app.daemon.studies.acceptances import EXACT, EXACT_FINDING, Carried, carried_over
 from node.app.daemon.studies.amendments import (
-    Earlier,
     carried_choices,
     comparisons,
     last_standing,
@@ -57,6 +56,7 @@ from node.app.daemon.studies.table_uses import (
 )
 from node.app.daemon.studies.versions import (
     EXPOSURE,
+    other_data_warnings,
     uncompared_warning,
     version_warnings,
     versions_in_use,
@@ -65,12 +65,12 @@ from node.app.daemon.studies.versions import (
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.first_approvals import Decision
-from node.app.folder.selections import SelectedDataSet, data_name
+from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices, as_options
-from node.app.text.disclosures import EXACT_RISKS
 from node.app.text.keep_until import keep_until_notes, last_day
 from node.base.codec import encode
+from node.base.findings.acceptance import ACCEPTED, accepting, stop_message, unaccepted
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.ports import Entropy, StateReader
@@ -86,9 +86,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.system import head
 
-_NOT_ACCEPTED = Message.error(
-    "exact-not-accepted", "{risks} To accept that, pass {--accept-exact}", risks=" ".join(EXACT_RISKS)
-)
 _BUDGET_STOPS_OTHERS = "\nA budget stops the data set's jobs and studies that are not private."
 
 
@@ -130,14 +127,18 @@ class StudyApprovals:
             review, stored = await self._review(study, chosen)
             if review["problems"]:
                 raise OperatorRefusal(Message("\n").join(review["problems"]))
-            sign_off.require(_decision(study, options, chosen, stored), stored.notes)
+            notes = self._carried(study, chosen, stored).applied_to(stored.notes)
+            # `--accept-exact` is short for accepting that finding, which a second approver must do too.
+            is_exact_given = chosen.choices.accept_exact and options.choices.get("accept_exact")
+            with accepting([EXACT] if is_exact_given else []):
+                sign_off.require(_decision(study, options, chosen, stored), notes)
             if study.approval_of(self._org) is not None:
                 await asyncio.to_thread(record_confirmation, self._folder, sign_off, study, chosen.selection)
             if chosen.follows:
                 await self._record("study-followed", study=study.id, name=study.terms.name, data=chosen.name)
             await self._keep(study, chosen, stored, with_following if chosen.follows else None)
         levels = tuple((name, level) for name, own in review["levels"].items() for level in own)
-        return studies.AddLevels(study.id, levels), _call(study, chosen, review), stored.notes
+        return studies.AddLevels(study.id, levels), _call(study, chosen, review), tuple(notes)
 
     async def follow(self, study: StudyView, now_ms: int) -> studies.Approve:
         """Write the permit of a refresh that needs no person, and return its transaction."""
@@ -149,10 +150,10 @@ class StudyApprovals:
             if why := why_not_followable(self._org, study, chosen.used):
                 raise OperatorRefusal(why)
             review, stored = await self._review(study, chosen)
-            if review["problems"]:
-                raise OperatorRefusal(Message("\n").join(review["problems"]))
             if review["levels"]:
                 raise OperatorRefusal(f"the new rows would publish new levels of {', '.join(review['levels'])}")
+            if review["problems"]:
+                raise OperatorRefusal(Message("\n").join(review["problems"]))
             await self._keep(study, chosen, stored, refresh.entries)
             approve = _call(study, chosen, review)
             _, fields = Facts(self._org, self._folder, self._state).call(studies.CONTRACT, "approve", encode(approve))
@@ -168,7 +169,13 @@ class StudyApprovals:
     async def _keep(self, study: StudyView, chosen: Chosen, stored: StudyChoices, complete: Completion | None) -> None:
         version = protocol.in_force(self._state)
         keep = self._records.keep_approval
-        await asyncio.to_thread(keep, self._org, study, chosen.selection, stored, version, complete)
+        exact = [EXACT] if chosen.choices.accept_exact else []
+        with accepting([*exact, *self._carried(study, chosen, stored).accepted]):
+            await asyncio.to_thread(keep, self._org, study, chosen.selection, stored, version, complete)
+
+    def _carried(self, study: StudyView, chosen: Chosen, stored: StudyChoices) -> Carried:
+        last = last_standing(self._chooser.earlier(study))
+        return carried_over(self._chooser.shown().journal, last, (chosen.name, stored.sha256))
 
     async def _record(self, event: str, **fields: Any) -> None:
         try:
@@ -241,7 +248,18 @@ class StudyApprovals:
         return comparisons(self._chooser.shown(), study)
 
     async def _review(self, study: StudyView, chosen: Chosen) -> tuple[StudyReview, StudyChoices]:
+        """The review's problems end with the findings that neither the caller nor the last permit accepts."""
         chosen = replace(chosen, notes=(*chosen.notes, *self._following_notes(study, chosen)))
+        review, stored = await self._check_approval(study, chosen)
+        review["notes"] = self._carried(study, chosen, stored).applied_to(review["notes"])
+        findings = unaccepted(review["notes"], ACCEPTED.get())
+        if plan_of(study).disclosure == "exact" and not chosen.choices.accept_exact:
+            findings += unaccepted([EXACT_FINDING], ())
+        if findings:
+            review["problems"].append(stop_message(findings))
+        return review, stored
+
+    async def _check_approval(self, study: StudyView, chosen: Chosen) -> tuple[StudyReview, StudyChoices]:
         if (own := study.approval_of(self._org)) is None:
             return await self._check(study, chosen)
         others = tuple(approval for approval in study.approvals if approval.org != self._org)
@@ -313,14 +331,14 @@ class StudyApprovals:
         table_notes += findings.warnings
         table_notes += _numbering_notes(chosen)
         table_notes += beneficiary_notes(self._state, chosen.used, study.terms.beneficiaries)
-        is_exact = plan_of(study).disclosure == "exact"
-        unaccepted = [_NOT_ACCEPTED] if is_exact and not chosen.choices.accept_exact else []
+        if plan_of(study).disclosure == "guarded":
+            table_notes += self._data.consent.warnings(study, (chosen.name, sha256))
         if study.privacy is not None and isinstance(chosen.selection, SelectedDataSet):
             await self._rows.require_not_rewritten(chosen.selection)
         try:
             loaded, history = await self._data.review(study, path, stored, chosen.used)
         except AnalyticsError as error:
-            return review | {"problems": [str(error), *unaccepted]}, stored
+            return review | {"problems": [str(error)], "notes": [*chosen.notes, *table_notes]}, stored
         if study.privacy is not None:
             # Counting the excluded ones keeps their number out of what is published.
             units = loaded.rows + await self._rows.excluded(chosen.name, path, study.privacy.unit, chosen.read_as)
@@ -329,13 +347,9 @@ class StudyApprovals:
             return review | {"rows": units, "notes": list(notes)}, replace(stored, notes=kept)
         problems, warnings = await self._check_versions(study, chosen, path, stored, uses)
         problems += self._data.why_not_added(loaded.levels)
-        if unaccepted and loaded.levels:
-            added = "; ".join(f"{name}: {listed(own)}" for name, own in loaded.levels.items())
-            unaccepted.append(f"Approving also adds your levels to the plan, which all members can read ({added})")
         warnings += table_notes
-        if not is_exact:
-            warnings += self._data.consent.warnings(study, (chosen.name, sha256))
-            warnings += await self._comparison_notes(study, chosen, sha256, history)
+        if plan_of(study).disclosure == "guarded":
+            warnings += self._comparison_notes(study, chosen, sha256, history)
         # A long list of changes must not hide the warnings.
         notes = (*chosen.notes, *loaded.notes, *warnings, *self._change_notes(study))
         review |= {
@@ -344,7 +358,7 @@ class StudyApprovals:
             "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
             "levels": {name: list(own) for name, own in loaded.levels.items()},
             "notes": list(notes),
-            "problems": [*loaded.problems, *problems, *unaccepted],
+            "problems": [*loaded.problems, *problems],
         }
         return review, replace(stored, notes=notes)
 
@@ -422,27 +436,20 @@ class StudyApprovals:
             for line in [": ".join(change) for change in one["changes"]] or ["none"]
         ]
 
-    async def _comparison_notes(self, study: StudyView, chosen: Chosen, sha256: Digest, history: History) -> list[str]:
+    def _comparison_notes(self, study: StudyView, chosen: Chosen, sha256: Digest, history: History) -> list[str]:
         """What an analyst could learn by comparing this study's results with earlier ones."""
         notes = []
         differing = {org for earlier in history.owners for org in set(earlier) ^ set(study.terms.owners)}
         if differing or study.owners_changed:
             names = ", ".join(sorted(differing.union(study.former_owners))) or "the new owners"
-            notes.append(
-                f"earlier queries pooled other data owners, so comparing results can reveal the sums of {names}; "
+            template = (
+                "earlier queries pooled other data owners, so comparing results can reveal the sums of {owners}; "
                 "each site therefore applies the cell rules to its own rows"
             )
+            notes.append(Message.finding("study-owners-changed", template, owners=names))
         earlier = self._chooser.earlier(self._study(study.id))
-        last = last_standing(earlier)
-        k = plan_of(study).k
-        risk = "comparing results reveals the sums of the rows that differ, so approve it only if"
-        if lost := [version for version in lost_versions(self._chooser.shown(), study, earlier) if version.asked]:
-            answered = f"the data that answered study {lost[0].id.hex()[:8]}"
-            notes.append(f"cannot tell whether this is {answered}: {risk} none or at least {k} do")
-        elif last is not None and last.has_queries and last.stored.sha256 != sha256 and not _is_compared(last, chosen):
-            answered = f"the data that answered study {last.version.id.hex()[:8]}"
-            notes.append(f"this is not {answered}: {risk} at least {k} rows do")
-        return notes
+        lost = lost_versions(self._chooser.shown(), study, earlier)
+        return notes + other_data_warnings(lost, last_standing(earlier), chosen.selection, sha256, plan_of(study).k)
 
     def _study(self, id_: Digest) -> StudyView:
         study = studies.study(view(self._state, studies.CONTRACT), id_)
@@ -467,12 +474,6 @@ def _numbering_notes(chosen: Chosen) -> list[str]:
     if in_vault >= on_ledger:
         return []
     return [f"version {in_vault} in your vault is version {on_ledger} on the ledger and in results"]
-
-
-def _is_compared(last: Earlier, chosen: Chosen) -> bool:
-    """Whether both are versions of one data set, whose differing rows `_check_versions` has counted."""
-    is_data_set = isinstance(last.selection, SelectedDataSet) and isinstance(chosen.selection, SelectedDataSet)
-    return is_data_set and data_name(last.selection) == chosen.name
 
 
 def _call(study: StudyView, chosen: Chosen, review: StudyReview) -> studies.Approve:

@@ -16,6 +16,7 @@ from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.daemon.data_choice import DataChooser, split_version
+from node.app.daemon.studies.acceptances import EXACT
 from node.app.daemon.studies.amendments import (
     Earlier,
     carried_choices,
@@ -33,6 +34,7 @@ from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data
 from node.app.folder.selections import SelectedDataSet, Selection, data_name, fingerprint_of
 from node.app.folder.study_choices import as_options
 from node.base.errors import describe_errors
+from node.base.findings.acceptance import ACCEPTED
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
 from node.base.ports import Entropy, StateReader
@@ -123,7 +125,7 @@ class StudyChooser:
         omitted = dict.fromkeys([*chosen.choices.omit, *spellings(chosen.choices.omit, plan.columns)])
         omit = tuple(name for name in omitted if name in added.omit or name not in include)
         # An acceptance that a guarded version stored would carry over to an exact one.
-        accepts = chosen.choices.accept_exact and plan.disclosure == "exact"
+        accepts = (chosen.choices.accept_exact or EXACT in ACCEPTED.get()) and plan.disclosure == "exact"
         choices = chosen.choices.model_copy(update={"omit": omit, "accept_exact": accepts})
         before = [*as_options(carried, effective_hints(hints)), *lost]
         now = as_options(choices, effective_hints(chosen.read_as))
@@ -136,10 +138,13 @@ class StudyChooser:
                     options=" ".join(kept),
                 )
             )
-        if dropped := [text for text in before if text not in now]:
+        expected = [*_expected_options(carried, hints, added, include, options.read_as), *lost]
+        if dropped := [text for text in expected if text not in now]:
             notes.append(
                 Message.finding(
-                    "options-dropped", "these options no longer apply: {options}", options=" ".join(dropped)
+                    "options-dropped",
+                    "these options no longer apply: {options}. Repeat those that this data needs",
+                    options=" ".join(dropped),
                 )
             )
         notes += [
@@ -257,6 +262,20 @@ class StudyChooser:
         elif chosen.commitment != fingerprint_of(earlier.selection):
             raise OperatorRefusal(f"{options.data_set} is not the version that you approved; " + CHOOSE_AGAIN)
         return chosen
+
+
+def _expected_options(
+    carried: Choices, hints: Sequence[str], added: Choices, include: Sequence[str], read_as: Sequence[str]
+) -> list[str]:
+    """The earlier options that the owner has not replaced. Without a confirmation, the approval stops by itself."""
+    changes = {
+        "omit": tuple(name for name in carried.omit if name not in include),
+        "trim_cohorts": carried.trim_cohorts if added.trim_cohorts is None else None,
+        "real": {},
+        "accept_exact": False,
+    }
+    standing = [hint for hint in effective_hints((*hints, *read_as)) if hint in hints]
+    return as_options(carried.model_copy(update=changes), standing)
 
 
 def _version_change(before: Selection, now: Selection) -> str | None:

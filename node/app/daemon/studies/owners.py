@@ -12,6 +12,7 @@ from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.consent.lifecycle.study_records import StudyRecords
+from node.app.daemon.studies.amendments import spellings
 from node.app.daemon.studies.table_uses import Table
 from node.app.daemon.studies.waivers import as_approved, is_exclusive, waiving_owners
 from node.app.folder.selections import data_name
@@ -19,6 +20,7 @@ from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
 from node.base.types import OrgId
+from node.engine.training.algorithms.statistics import plan_of
 from node.ledger import protocol
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
@@ -89,14 +91,12 @@ class OwnerConsent:
         earlier = [
             other.id.hex()[:8]
             for other in studies.newest_studies(view(self.state, studies.CONTRACT), None)
-            if self.org not in other.terms.owners
-            and not set(other.terms.owners).isdisjoint(study.terms.owners)
-            and (other.asked or self._is_open(other))
+            if self.org not in other.terms.owners and (other.asked or self._is_open(other)) and _is_part(other, study)
         ]
         warning = Message.finding(
             "owners-in-other-studies",
             "other data owners are in studies without you ({studies}). If they use the same tables there, "
-            "comparing results reveals your sums, even those of a single row. Approving accepts that",
+            "comparing results reveals your sums, even those of a single row",
             studies=", ".join(earlier),
         )
         return [warning] if earlier else []
@@ -170,3 +170,13 @@ class OwnerConsent:
     def _is_open(self, study: StudyView) -> bool:
         is_expired = study.is_expired(head(self.state).time_ms)
         return study.state in (StudyState.PROPOSED, StudyState.ACTIVE) and not is_expired
+
+
+def _is_part(other: StudyView, study: StudyView) -> bool:
+    """Whether `other` can give exact sums that are part of the study's, so that subtracting them leaves the rest."""
+    if other.privacy is not None or not set(other.terms.owners) <= set(study.terms.owners):
+        return False
+    try:
+        return bool(spellings(plan_of(other).columns, plan_of(study).columns))
+    except AnalyticsError:
+        return True  # A newer release may be able to read that plan.

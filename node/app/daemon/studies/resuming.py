@@ -13,17 +13,22 @@ from node.analytics.errors import AnalyticsError
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.datasets.exclusions import is_rewritten
 from node.app.consent.datasets.successors import data_set_of, export_of, successor_of
+from node.app.consent.entries.acceptances import accepted_for
+from node.app.consent.entries.approvals import name_of
 from node.app.consent.kinds.method import titled
 from node.app.consent.lifecycle.decisions import data_decision
 from node.app.consent.lifecycle.sign_off import SignOff
+from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.consent.lifecycle.study_records import StudyRecords
+from node.app.daemon.studies.acceptances import Carried
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import EXPOSURE
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices
+from node.base.findings.acceptance import ACCEPTED, stop_message, unaccepted
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
@@ -109,12 +114,17 @@ class Resumptions:
         notes += loaded.problems
         # To a private study, excluded persons are zeroed, which its guarantee covers.
         risks = [EXPOSURE] if study.privacy is None else []
+        # These are the approved rows without some persons, so what was accepted about them still holds.
+        carried = Carried(tuple(accepted_for(journal_of(self.folder).read(), name_of(study))))
+        shown = carried.applied_to([*risks, *notes, *loaded.notes])
+        if findings := unaccepted(shown, ACCEPTED.get()):
+            problems.append(stop_message(findings))
         if sign_off is not None:
             if problems:
                 raise OperatorRefusal(Message("\n").join(problems))
             title = f"resuming {titled('study', study.id, study.terms.name)}"
             decision = data_decision("resume", study.id, title, selection, b"", (), sha256, {})
-            sign_off.require(decision, (*risks, *notes, *loaded.notes))
+            sign_off.require(decision, shown)
             sign_off.first_approvals.remove(decision)
             fields = {"study": study.id, "data": selection.data, "version": selection.number, "sha256": sha256}
             await asyncio.to_thread(lambda: AuditTrail(self.folder).require("study-resumed", actor=..., **fields))
@@ -130,7 +140,7 @@ class Resumptions:
             "incomplete": sorted(loaded.incomplete),
             "levels": {},
             "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
-            "notes": [*risks, *notes, *loaded.notes],
+            "notes": shown,
             "problems": problems,
         }
 

@@ -4,10 +4,14 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from node.analytics.spec.names import listed
 from node.analytics.worker.messages import Compared
+from node.app.daemon.studies.amendments import Earlier
 from node.app.daemon.studies.table_uses import TableUse
-from node.app.folder.selections import SelectedDataSet
+from node.app.folder.selections import SelectedDataSet, Selection, data_name
 from node.base.messages import Message
+from node.base.types import Digest
+from node.ledger.contracts.studies import StudyView
 
+UNCOMPARED = "versions-not-compared"
 EXPOSURE = Message.finding(
     "exclusion-exposes-persons",
     "comparing new results with earlier ones can expose the excluded persons: that they were in your data, and "
@@ -74,7 +78,7 @@ def _version_warning(other: SelectedDataSet, compared: Compared, k: int) -> str:
 def uncompared_warning(other: SelectedDataSet, reason: str, k: int) -> str:
     """For a version that was removed, or that cannot be read with this approval's options."""
     return Message.finding(
-        "versions-not-compared",
+        UNCOMPARED,
         "cannot compare this data with version {version} of {data}, which another study uses ({reason}). "
         "Comparing results reveals the sums of the rows that differ, so approve only if at least {k} do",
         version=other.number,
@@ -82,6 +86,28 @@ def uncompared_warning(other: SelectedDataSet, reason: str, k: int) -> str:
         reason=reason,
         k=k,
     )
+
+
+def other_data_warnings(
+    lost: Sequence[StudyView], last: Earlier | None, selection: Selection, sha256: Digest, k: int
+) -> list[str]:
+    """For an amendment whose rows may differ from those that answered queries. `lost` versions have no record."""
+    if queried := [version for version in lost if version.asked]:
+        template = (
+            "cannot tell whether this is the data that answered study {study}: comparing results reveals the sums of "
+            "the rows that differ, so approve it only if none or at least {k} do"
+        )
+        return [Message.finding(UNCOMPARED, template, study=queried[0].id.hex()[:8], k=k)]
+    if last is None or not last.has_queries or last.stored.sha256 == sha256:
+        return []
+    is_data_set = isinstance(last.selection, SelectedDataSet) and isinstance(selection, SelectedDataSet)
+    if is_data_set and data_name(last.selection) == data_name(selection):
+        return []  # The rows in which the two versions differ are counted instead.
+    template = (
+        "this is not the data that answered study {study}: comparing results reveals the sums of the rows that "
+        "differ, so approve it only if at least {k} rows do"
+    )
+    return [Message.finding(UNCOMPARED, template, study=last.version.id.hex()[:8], k=k)]
 
 
 def _few(differing: Mapping[str, int], k: int) -> list[str]:
