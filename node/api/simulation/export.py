@@ -8,18 +8,21 @@ from node.api.simulation.jobs import Job
 from node.api.simulation.request import SimulationError
 from node.api.simulation.sites import SimulatedSite
 from node.api.training.model_exports import export_format, require_onnx
-from node.api.training.model_files import excluded_tensors
 from node.base.atomic_files import atomic_write
+from node.base.findings.acceptance import require_accepted
 from node.learning.export.totals import export_totals
-from node.learning.spec.families import Family, Feature
+from node.learning.script.layout import Layout
+from node.learning.spec.families import Feature
+from node.learning.spec.shared_tables import exported_layers_findings
 from node.learning.worker import one_shot
 from node.learning.worker.local_state import read_local
 
 MODEL_SUFFIX = ".safetensors"
 
 
-def check_export(family: Family, out: Path) -> None:
+def check_export(job: Job, out: Path, note: Callable[[str], None]) -> None:
     """Raise `ExplainedError` now if the model could not be written after training."""
+    family, program = job.spec.family, job.spec.program
     if out.suffix.lower() not in (MODEL_SUFFIX, ".pt", ".pth", ".onnx", ".json"):
         raise SimulationError(f"--out must end in {MODEL_SUFFIX}, .pt, .onnx or .json, unlike {out}")
     if out.is_dir() or not out.parent.is_dir():
@@ -28,6 +31,11 @@ def check_export(family: Family, out: Path) -> None:
         family.require(export_format(out), SimulationError, out=out.name, advice=f"use --out model{MODEL_SUFFIX}")
         if export_format(out) is Feature.ONNX:
             require_onnx()
+        if family.is_resident and program is not None:
+            findings = exported_layers_findings(Layout.in_source(program.source).excluded, job.sites[0].name)
+            require_accepted(findings)
+            for finding in findings:
+                note(finding)
 
 
 def export(job: Job, model: bytes, number: int, first: SimulatedSite, out: Path, note: Callable[[str], None]) -> None:
@@ -40,8 +48,6 @@ def export(job: Job, model: bytes, number: int, first: SimulatedSite, out: Path,
         content = export_model(export_format(out), model)
     else:
         content = _in_worker(job, model, number, first, export_format(out))
-        if job.spec.family.is_resident and excluded_tensors(model):
-            note(f"The excluded layers in {out} are those of {first.org}.")
         if job.spec.has_columns and export_format(out) is Feature.STATE_DICT:
             note(f"{out} lacks the scaling and encoding of the columns. A .onnx or {MODEL_SUFFIX} file has them.")
     with atomic_write(out, mode=0o666) as file:

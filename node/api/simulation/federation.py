@@ -33,6 +33,7 @@ from node.engine.training.boosting_log import BoostingLog, BoostingProgress, rea
 from node.engine.training.report import result_warning
 from node.engine.training.retention import SELECTION_DELAY
 from node.learning.metrics.errors import own_metrics, standard_error
+from node.learning.spec.class_lists import as_stopping
 from node.learning.spec.privacy import delta_warnings
 from node.learning.spec.statistics import OWN_COUNTS_NOTE, waived_protections
 from node.learning.spec.sums import Totals
@@ -211,7 +212,7 @@ class Federation:
         warnings = delta_warnings(job.terms.recipe, statistics.rows)
         # These tell a member what it agrees to, whatever its data.
         routine = (OWN_COUNTS_NOTE, *waived_protections(self._job.spec.recipe))
-        notes = [note for note in statistics.notes if note not in routine]
+        notes = [as_stopping(note) for note in statistics.notes if note not in routine]
         if not self._job.request.data:
             notes = [note for note in notes if not is_warning(note)]
         return [statistics.suspected_codes, *outside, *statistics.reading, *notes, *warnings]

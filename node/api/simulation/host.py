@@ -64,7 +64,6 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         from node.api.simulation.naive import compare_at_sites
         from node.api.simulation.report import Report
         from node.api.simulation.sites import SimulatedSite
-    from node.api.simulation.table_rows import exclusive_rows_warnings
 
     report = Report(is_verbose=request.is_verbose)
     if request.job.suffix == ".safetensors":
@@ -79,7 +78,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
     if request.out is not None:
         from node.api.simulation.export import check_export, export
 
-        check_export(job.spec.family, request.out)
+        check_export(job, request.out, report.note)
     outputs = request.outputs
     job, selection = with_start(job, data[0]), job.spec.selection
     with ExitStack() as stack:
@@ -94,8 +93,6 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         for site in sites:
             for warning in site.worker.findings:
                 report.note(Message(site.org, ": ", warning))
-        for warning in exclusive_rows_warnings(site.worker.rows_file for site in sites):
-            report.note(warning)
         require_accepted(report.notes)
         # A site whose label is constant has no R², but has other metrics.
         scored = [site for site in sites if best.metrics.get(site.org)]

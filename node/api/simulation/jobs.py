@@ -168,7 +168,7 @@ def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:
     except ScriptError as error:
         raise SimulationError(f"with the data of {first.name}: {error}") from error
     # The others describe the job file, which the settings may change.
-    codes = ("files-not-sent", "tensors-excluded", "tensors-not-averaged", "argument-kept", "buffers-from-sums")
+    codes = ("tensors-excluded", "tensors-not-averaged", "argument-kept", "buffers-from-sums")
     notes = [line for line in draft.notes if not has_code(line, NO_METRIC_CODE)]
     return [line for line in notes if is_warning(line) or has_code(line, *codes)]
 

@@ -30,7 +30,6 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.privacy import GRADIENTS_CLIPPED_CODE, WEIGHTS_CLIPPED_CODE
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE
-from node.learning.spec.shared_tables import ROWS_FILE_VARIABLE
 from node.learning.spec.trained_statistics import trained_statistics
 from node.learning.worker import messages
 from node.learning.worker.launch import BACKEND_VARIABLE
@@ -67,10 +66,7 @@ class SiteWorker:
         self.findings: list[str] = []
         """The warnings of those tests, without repetitions."""
         outputs.mkdir(parents=True, exist_ok=True)
-        self.rows_file = Path(tempfile.mkdtemp(), "rows.safetensors")
-        """Where a script stores the rows of its tables that it has changed."""
-        environment = site_environment(job) | {ROWS_FILE_VARIABLE: str(self.rows_file)}
-        arguments = (speaker, environment, outputs, job.spec.family.is_resident, job.script)
+        arguments = (speaker, site_environment(job), outputs, job.spec.family.is_resident, job.script)
         self._process = run_in(start_process(), speaker, _serve, *arguments, _separation(job, data, outputs))
         self.process_id = self._process.pid
 

@@ -11,11 +11,13 @@ from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import atomic_write
 from node.base.buffers.views import Buffer
 from node.base.extras import install_extra
+from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 from node.learning.spec.families import Family, Feature
 from node.learning.spec.history_text import history_definitions
 from node.learning.spec.modelfile import family_of_model, preprocessing_of
 from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.spec.shared_tables import exported_layers_findings, listed_layers
 
 XGBOOST_SUFFIX: Final = ".json"
 _FORMATS: Final = {
@@ -60,13 +62,14 @@ def export_state_dict(session: Session, path: Path, out: Path, data: Path | None
 
     content, family = _read_for_export(path, out)
     local = local_tensors(path, content, session.say)
+    findings = _checked_layers(content, local)
     if family.runs_program:
         state = one_shot.export_state_dict(local_learner(session.folder), content, local, data)
     else:
         state = export_model(Feature.STATE_DICT, content)
     if not state:
         return False
-    _write_state(session, path, content, local, state, out)
+    _write_state(session, path, content, findings, state, out)
     return True
 
 
@@ -87,7 +90,8 @@ def export_trained(session: Session, path: Path, out: Path) -> None:
 
     content, _ = _read_for_export(path, out)
     local = local_tensors(path, content, session.say)
-    _write_state(session, path, content, local, trained_state(content, local), out)
+    findings = _checked_layers(content, local)
+    _write_state(session, path, content, findings, trained_state(content, local), out)
 
 
 def export_peft(session: Session, path: Path, out: Path) -> None:
@@ -106,19 +110,27 @@ def export_peft(session: Session, path: Path, out: Path) -> None:
         session.say(line)
 
 
-def _write_state(session: Session, path: Path, content: Buffer, local: bytes | None, state: bytes, out: Path) -> None:
+def _checked_layers(content: Buffer, local: bytes | None) -> list[str]:
+    """The findings about a script's excluded layers in an export. Raises `FindingError` if they stop it."""
+    if local is None or not (excluded := excluded_tensors(content)):
+        return []
+    if local:
+        findings = exported_layers_findings(excluded)
+        require_accepted(findings)
+        return findings
+    template = (
+        "the export lacks {names}: excluded layers exist only at a member that trained them for this model. Load it "
+        "with strict=False"
+    )
+    return [Message.finding("excluded-layers-missing", template, names=listed_layers(excluded))]
+
+
+def _write_state(session: Session, path: Path, content: Buffer, findings: list[str], state: bytes, out: Path) -> None:
     from node.learning.export.state_dict import to_torch_format
     from node.learning.export.totals import export_totals
 
-    excluded = [] if local is None else excluded_tensors(content)
-    names = f"{', '.join(excluded[:3])}{' and more' if excluded[3:] else ''}"
-    if excluded and local:
-        session.say(f"the export includes {names}: these excluded layers were trained only on this member's data")
-    elif excluded:
-        session.say(
-            f"the export lacks {names}: excluded layers exist only at a member that trained them for this model. "
-            "Load it with strict=False"
-        )
+    for finding in findings:
+        session.say(finding)
     _write(out, state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
     for line in export_totals(content, out):
         session.say(line)

@@ -23,11 +23,10 @@ from node.app.text.disclosures import (
 from node.base.ml.accounting import DEFAULT_DELTA, epsilon_of
 from node.base.sandbox.output import printable
 from node.edge.rpc import shapes
-from node.learning.spec import shared_tables
 from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import limits_of
 from node.learning.spec.privacy import counted_noun
-from node.learning.spec.shared_tables import SHARED_TABLES, listed_tables
+from node.learning.spec.shared_tables import SHARED_TABLES, declared_tables
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import JobView
 
@@ -163,7 +162,7 @@ def describe(job: shapes.Job) -> list[Protection]:
         lines.append(Protection("reproducible", (REPRODUCIBLE,)))
     lines.append(_learned(job, spec))
     if (tables := _shared_tables(spec)) and not job["privacy"]:
-        lines.append(Protection("tables", (SHARED_TABLES,), {"tables": listed_tables(tables)}))
+        lines.append(Protection("tables", (SHARED_TABLES,), {"tables": ", ".join(tables)}))
     if spec.sums:
         lines.append(_sums(job, spec))
     if job["state"] == "proposed" and job["start_with"] is not None:
@@ -260,11 +259,10 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
 
 
 def _shared_tables(spec: JobSpec) -> list[str]:
-    """Those that the draft has named. A member's own run of the script warns of any others."""
-    if spec.program is None or not spec.family.is_resident:
+    """Those that the proposer has declared. A member's approval stops if the model has others."""
+    if spec.program is None:
         return []
-    names = spec.program.config.get(shared_tables.TABLES_SETTING)
-    return [printable(str(name)) for name in names] if isinstance(names, tuple) else []
+    return [printable(name) for name in declared_tables(spec.program.config)]
 
 
 def _sums(job: shapes.Job, spec: JobSpec) -> Protection:

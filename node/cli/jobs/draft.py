@@ -335,6 +335,8 @@ def _from_script(
     )
     summary = [("rounds", str(draft.rounds)), ("arguments", shlex.join(draft.arguments) or "none")]
     summary += [("program", str(draft.program)), ("files for participants", ", ".join(draft.files))]
+    if draft.classes:
+        summary.append(("classes, for participants", draft.classes))
     _print_next_step(out, data, environment=environment)
     print_notes(draft.notes)
     print_table(f"training script in {out}", ["", ""], summary)

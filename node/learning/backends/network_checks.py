@@ -23,8 +23,9 @@ from node.learning.data.features import lazy_features_of, training_data
 from node.learning.data.persons import person_indices
 from node.learning.data.rows import Rows
 from node.learning.program.errors import NoPredictionsError
-from node.learning.program.instance import unsaved_buffer_notes
+from node.learning.program.instance import instance_of, unsaved_buffer_notes
 from node.learning.program.loader import program_function
+from node.learning.program.table_findings import table_findings
 from node.learning.spec.first_range import first_exponent
 from node.learning.spec.modelfile import fine_spans
 from node.learning.spec.models import Program
@@ -109,6 +110,8 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
     notes += [report.clipping for report in private_rounds[-1:]]
     notes += precision_notes(precision, max_update) if max_update else ()
     notes += unsaved_buffer_notes(preprocessing)
+    if isinstance(recipe.model, Program):
+        notes += table_findings(recipe, instance_of(preprocessing).module)
     notes += delta_warnings(canonical_json(recipe.model_dump()), published_rows)
     notes += [str(failed) for failed in failures[-1:]]
     if isinstance(recipe.model, Program) and train_rows.labels is not None:

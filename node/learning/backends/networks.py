@@ -29,7 +29,9 @@ from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.program.devices import describe_device, preferred_device
 from node.learning.program.errors import ProgramError
 from node.learning.program.seeding import needs_secret_seeds
+from node.learning.program.table_findings import table_findings
 from node.learning.spec.families import Feature
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
@@ -67,7 +69,8 @@ class NetworkBackend(Backend[NetworkData]):
         self, recipe_json: bytes, source: Source, read: Callable[[], Rows | StreamedRows], *, finds_codes: bool
     ) -> Summary:
         preferred_device()  # fail before the data is loaded
-        return super().summarize(recipe_json, source, read, finds_codes=finds_codes)
+        summary, body = super().summarize(recipe_json, source, read, finds_codes=finds_codes)
+        return {**summary, "notes": [*summary["notes"], *table_findings(JobSpec.parse(recipe_json).recipe)]}, body
 
     def load(
         self, preprocessing: Preprocessing, source: Source, read: Callable[[], Rows | StreamedRows]

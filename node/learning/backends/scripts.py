@@ -20,6 +20,7 @@ from node.learning.data.streaming import StreamedRows
 from node.learning.program.loader import variables_of
 from node.learning.script.environment import ScriptError
 from node.learning.script.program import ScriptProgram, site, stop
+from node.learning.spec.class_lists import class_findings
 from node.learning.spec.families import Feature
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.models import Program
@@ -73,7 +74,8 @@ class ScriptBackend(NetworkBackend):
         self, recipe_json: bytes, source: Source, read: Callable[[], Rows | StreamedRows], *, finds_codes: bool
     ) -> Summary:
         summary, body = super().summarize(recipe_json, source, read, finds_codes=finds_codes)
-        return {**summary, "notes": [*summary["notes"], *site.sums.notes, *site.notes]}, body
+        classes = class_findings(site.class_difference, may_stop=not site.is_private)
+        return {**summary, "notes": [*summary["notes"], *site.sums.notes, *site.notes, *classes]}, body
 
     def with_start(self, recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSION) -> tuple[Recipe, bytes]:
         recipe, start = super().with_start(recipe, version)
@@ -83,7 +85,8 @@ class ScriptBackend(NetworkBackend):
     def dry_run(self, job: LocalJob, test: Rows, max_update: float | None, published_rows: int) -> DryRun:
         run = super().dry_run(job, test, max_update, published_rows)
         shown = [note for note in site.warnings if is_warning(note) or has_code(note, GRADIENTS_CLIPPED_CODE)]
-        return replace(run, notes=(*site.sums.notes, *run.notes, *shown))
+        on_model = (*site.notes, *class_findings(site.class_difference))
+        return replace(run, notes=(*site.sums.notes, *on_model, *run.notes, *shown))
 
     def contribute(self, data: NetworkData, state: bytes, step: Step) -> Contribution:
         contribution = super().contribute(data, state, step)
@@ -121,6 +124,8 @@ class ScriptBackend(NetworkBackend):
             return rows
         if (own := rows.examples.own_split()) is None or not own.any():
             raise LearnerError("The job evaluates nothing. Pass `evaluate` to lepton.rounds, and keep held_out = true.")
+        for finding in class_findings(site.class_difference):
+            note(finding)
         # A script that knows of evaluations may validate on its training examples too.
         knows_evaluations = isinstance(recipe.model, Program) and "is_evaluation" in recipe.model.source
         if not own.all() and not knows_evaluations:

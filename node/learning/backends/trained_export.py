@@ -7,6 +7,7 @@ from typing import Final
 import torch
 
 from node.base.buffers.views import Buffer
+from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.sandbox.output import printable
@@ -16,6 +17,7 @@ from node.learning.script.peft_adapter import CONFIG_FILE, WEIGHTS_FILE, Adapter
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.spec.shared_tables import exported_layers_findings
 from node.learning.training.flat_vector import tensors_of
 from node.learning.training.state_file import decode_state, encode_state
 
@@ -31,7 +33,7 @@ def trained_state(file: Buffer, local: bytes | None) -> bytes:
 
 
 def peft_files(file: Buffer, local: bytes | None, note: Callable[[str], None]) -> dict[str, bytes]:
-    """The contents of a folder for `PeftModel.from_pretrained`, by name. Raises `LearnerError`."""
+    """The contents of a folder for `PeftModel.from_pretrained`, by name. Raises `LearnerError`, `FindingError`."""
     source = _script_source(file)
     if source is None or (adapter := Adapter.in_source(source)) is None:
         raise LearnerError(
@@ -55,15 +57,17 @@ def peft_files(file: Buffer, local: bytes | None, note: Callable[[str], None]) -
             f"A PEFT folder needs {_names(missing)}, which the job did not train, or which exists only at a member "
             f"that trained this model. {_INSTEAD}"
         )
-    others = [name for name, value in tensors.items() if name not in saved and value.is_floating_point()]
+    findings = exported_layers_findings([name for name in layout.excluded if name in saved])
+    # A buffer of zeros, such as BART's `final_logits_bias`, has learned nothing.
+    others = [
+        name for name, value in tensors.items() if name not in saved and value.is_floating_point() and value.any()
+    ]
     if others:
-        note(
-            Message.finding(
-                "adapter-lacks-tensors",
-                "the adapter lacks {tensors}, which training may have changed. --trained-only exports them too",
-                tensors=_names(others),
-            )
-        )
+        template = "the adapter would lack {tensors}, which training may have changed. --trained-only exports them too"
+        findings.append(Message.finding("adapter-lacks-tensors", template, tensors=_names(others)))
+    require_accepted(findings)
+    for finding in findings:
+        note(finding)
     weights = {uncompiled(key): tensors[name] for key, name in adapter.tensors.items() if name is not None}
     return {WEIGHTS_FILE: encode_state(weights), CONFIG_FILE: json.dumps(adapter.config, indent=2).encode()}
 

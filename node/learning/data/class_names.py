@@ -12,7 +12,7 @@ from node.learning.program.loader import format_names
 def class_mismatch(classes: Sequence[str], loaded: Any) -> str | None:
     """Why the data set's class indices do not mean the job's `classes`, or None if nothing says so."""
     expected = {name.casefold(): index for index, name in enumerate(classes)}
-    for declared in _declared_classes(loaded):
+    for declared in declared_classes(loaded):
         if any(name.casefold() in expected for name in declared):
             wrong = [
                 name
@@ -36,12 +36,13 @@ def class_mismatch(classes: Sequence[str], loaded: Any) -> str | None:
     return None
 
 
-def _declared_classes(dataset: Any) -> Iterator[dict[str, int]]:
+def declared_classes(dataset: Any) -> Iterator[dict[str, int]]:
+    """The index of each class by its name, for each part of a data set that declares them."""
     if isinstance(dataset, DataLoader | Subset):
-        yield from _declared_classes(dataset.dataset)
+        yield from declared_classes(dataset.dataset)
     elif isinstance(dataset, ConcatDataset | ChainDataset):
         for part in dataset.datasets:
-            yield from _declared_classes(part)
+            yield from declared_classes(part)
     # A `target_transform` may renumber the classes.
     elif getattr(dataset, "target_transform", None) is None:
         indices, names = getattr(dataset, "class_to_idx", None), getattr(dataset, "classes", None)

@@ -40,6 +40,7 @@ from node.learning.flower.app import (
     imported,
 )
 from node.learning.flower.arrays import ArrayModule
+from node.learning.program.embedding_tables import watching_tables
 from node.learning.program.errors import NoPredictionsError, ProgramError
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
@@ -77,6 +78,8 @@ class FlowerProgram:
     def __init__(self, entry: str) -> None:
         self._folder = Path(entry).with_name(APP_FOLDER)
         self._settings = Settings(**json.loads(Path(entry).with_name(SETTINGS_FILE).read_text()))
+        self.tables: list[str] = []
+        """The arrays that the last trial round used as embedding tables."""
 
     def build_model(self, config: Config) -> ArrayModule:
         """A module with the proposer's initial arrays."""
@@ -89,7 +92,8 @@ class FlowerProgram:
         node_config = NodeConfig(self._settings, path, files, self._partition(), deployment=deployment)
         context, trial = (runtime.new_context(self._settings.run_config, node_config) for _ in range(2))
         model = self.build_model(config)
-        trained = self._call(trial, model, 1, training=True)
+        with watching_tables(dict(model.named_parameters())) as self.tables:
+            trained = self._call(trial, model, 1, training=True)
         if trained.examples < CATEGORY_ROWS_MIN:
             key = "the count that `fit` returns" if self._settings.is_legacy else f"`{self._settings.weight_key}`"
             raise FlowerError(

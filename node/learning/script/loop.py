@@ -8,6 +8,7 @@ from typing import Any, Final, Self
 import torch
 from torch import nn
 
+from node.learning.program.embedding_tables import bare_parameters, embedding_tables
 from node.learning.script.batching import begin_round, end_rounds
 from node.learning.script.ending import BestModel, EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, is_evaluation
@@ -124,7 +125,8 @@ def rounds(
         "has_process_group": has_process_group(),
         "removes_data_parallel": is_unwrapped,
         "is_private": private is not None,
-        "tables": tensors.tables(),
+        "tables": embedding_tables(model, tensors.parameters()),
+        "bare_parameters": bare_parameters(model, tensors.parameters()),
     }
     if is_evaluation():
         facts["untrained"] = untrained_modules(model, evaluate, strays.declared, kept.modules)

@@ -20,6 +20,7 @@ from node.base.sandbox.framing import FrameError, read_request, write_frame
 from node.learning.adapter.results import OFFLINE_ENVIRONMENT
 from node.learning.script.environment import DATA_VARIABLE, ScriptError
 from node.learning.script.layout import DATA_PLACEHOLDER, Layout
+from node.learning.spec.shared_tables import indexed_tables
 
 PYTHON_VARIABLE: Final = "LEPTON_SCRIPT_PYTHON"
 """The interpreter for a script that is drafted in another environment."""
@@ -41,9 +42,15 @@ class Introduction:
     is_private: bool = False
     removes_data_parallel: bool = False
     tables: Sequence[str] = ()
-    """The names of the embedding tables that are averaged."""
+    """The names of the averaged embedding layers' tables that the job must declare."""
+    bare_parameters: Sequence[str] = ()
+    """The averaged parameters that are such tables too if the script looks up their rows."""
     untrained: Sequence[str] = ()
     """In an evaluation, the modules that `evaluate` uses, but that the model file lacks."""
+
+    def all_tables(self, sources: Mapping[str, str]) -> list[str]:
+        """The tables that the job must declare. `sources` has the script's files by name."""
+        return [*self.tables, *indexed_tables(self.bare_parameters, sources)]
 
 
 class Child(Protocol):

@@ -38,9 +38,10 @@ from node.learning.script.ranks import NoProcessGroup, ScriptRanks
 from node.learning.script.score_check import Scored, failure_warning, score_warnings
 from node.learning.script.shards import parameter_of, rows_of, split_state
 from node.learning.script.site_sums import SiteSums
+from node.learning.spec.class_lists import CLASSES_FILE, class_difference, decode_classes
 from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
-from node.learning.spec.shared_tables import TABLES_SETTING, shared_tables_warning
+from node.learning.spec.shared_tables import SCRIPT_REMEDY, undeclared_tables
 from node.learning.spec.site_arguments import with_choices
 from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE, SITE_ARGUMENTS_VARIABLE, WORKERS_VARIABLE
 from node.learning.training.scores import NoScores, Score
@@ -97,6 +98,8 @@ class Site:
     """The averaged tensors that the script last received or returned, as views of the stand-in model's."""
     notes: tuple[str, ...] = ()
     """For the approval, on the model with which the script last reached its loop."""
+    class_difference: str = ""
+    """How the script's classes then differed from the proposal's. Empty if they did not."""
     sums: SiteSums = field(default_factory=SiteSums)
 
 
@@ -157,7 +160,8 @@ class ScriptProgram:
         site.end_with = facts.end_with
         site.keeps_modules = facts.keeps_modules
         site.untrained = tuple(facts.untrained)
-        site.notes = (*_unannounced_tables(facts, config), *self._reshaped_notes())
+        site.notes = (*self._table_findings(facts, config), *self._reshaped_notes())
+        site.class_difference = self._class_difference()
         site.sums.check_buffers(self._process(), self._layout, config)
         site.sums.check_parameters(self._process())
         # Without a count, the script still evaluates, but one example is too few to publish a metric.
@@ -309,6 +313,20 @@ class ScriptProgram:
                 raise
         return site.process
 
+    def _table_findings(self, facts: Introduction, config: Config) -> list[str]:
+        """The review shows only the tables that the proposer has declared."""
+        if facts.is_private or EVALUATION_VARIABLE in os.environ:
+            return []
+        sources = {str(file): file.read_text(errors="replace") for file in self._folder.rglob("*.py") if file.is_file()}
+        return undeclared_tables(facts.all_tables(sources), config, SCRIPT_REMEDY)
+
+    def _class_difference(self) -> str:
+        file = self._folder.with_name(CLASSES_FILE)
+        if not file.is_file():
+            return ""
+        _, (own,) = self._process().call({"do": "classes"})
+        return class_difference(decode_classes(own), decode_classes(file.read_bytes()))
+
     def _reshaped_notes(self) -> list[str]:
         if not site.local or site.first_round == 1:
             return []
@@ -355,15 +373,6 @@ def _take(trained: torch.Tensor, own: torch.Tensor) -> bool:
     has_changed = not torch.equal(own, trained)
     own.copy_(trained)
     return has_changed
-
-
-def _unannounced_tables(facts: Introduction, config: Config) -> list[str]:
-    """The review has shown only the tables that the proposer has named."""
-    if facts.is_private or EVALUATION_VARIABLE in os.environ:
-        return []
-    announced = config.get(TABLES_SETTING)
-    names = [name for name in facts.tables if not isinstance(announced, tuple) or name not in announced]
-    return [shared_tables_warning(names)] if names else []
 
 
 def _probe(process: ScriptProcess | ScriptRanks) -> list[str]:

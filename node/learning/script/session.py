@@ -14,6 +14,7 @@ from blake3 import blake3
 from node.base.sandbox.serving import Answer, Request
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.batchnorm import measured_progress
+from node.learning.script.carried_classes import carried_classes
 from node.learning.script.environment import ScriptError, total_rounds
 from node.learning.script.kept import MODULES_OF_LAST_ROUND, KeptState
 from node.learning.script.private_loop import PrivateLoop, never_failing
@@ -21,11 +22,11 @@ from node.learning.script.reseeding import watching_seeds
 from node.learning.script.returns import ReturnWatcher, shift
 from node.learning.script.shards import parameter_of
 from node.learning.script.strays import StrayParameters
-from node.learning.script.table_rows import row_warnings, watching_rows
 from node.learning.script.tensors import ModelTensors
 from node.learning.script.torchrun import is_first_rank
 from node.learning.script.unsaved import unsaved_state
 from node.learning.script.validator import Measurement, Validator
+from node.learning.spec.class_lists import encode_classes
 from node.learning.training.scores import quotients
 
 LATEST_MODEL: Final = "the latest model"
@@ -81,7 +82,6 @@ class Session:
         """A dry run reports the warnings of its rounds with its result, so they are not also printed."""
         self._has_warned = False
         self._returns = ReturnWatcher(tensors.parameters, self._warn)
-        self._has_watched_rows = False
         self._loaded: list[bytes] | None = None
         """The digests of the state that the model holds. None after training."""
         self._arrived: dict[bytes, list[str]] = {}
@@ -116,6 +116,8 @@ class Session:
                     reply({"kind": "done"}, [self._tensors.trace()])
                 case "adapter":
                     reply({"kind": "done"}, [self._tensors.adapter()])
+                case "classes":
+                    reply({"kind": "done"}, [encode_classes(carried_classes(self._tensors.model)).encode()])
                 case "buffers":
                     reply({"kind": "done"}, [self._tensors.buffers()])
                 case "read-files":
@@ -179,19 +181,12 @@ class Session:
     @contextmanager
     def _watching(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, float]]:
         """Measure a round. On exit, the result has the progress of the BatchNorm layers."""
-        masks: dict[str, Any] | None = None
         with ExitStack() as stack:
             stack.enter_context(self._strays.watching())
             if request["secret_seeds"]:
                 stack.enter_context(watching_seeds(self._warn))
             stack.enter_context(self._returns.watching(is_shifted=not request["is_alone"]))
-            if not self._has_watched_rows:
-                masks = stack.enter_context(watching_rows(self._tensors.model, self._tensors.parameters()))
             yield stack.enter_context(measured_progress(self._tensors.batch_norms()))
-        if masks is not None:
-            self._has_watched_rows = True
-            for warning in row_warnings(masks, is_alone=request["is_alone"]):
-                self._warn(warning)
 
     def _probe(self) -> Iterator[tuple[int, int]]:
         """Train two rounds with a shift between them, which a job with one member lacks. This spoils the model."""

@@ -23,7 +23,6 @@ from node.learning.script.layout import Layout, uncompiled
 from node.learning.script.peft_adapter import Adapter
 from node.learning.script.plan import Plan, calls
 from node.learning.script.shards import rows_of
-from node.learning.script.table_rows import embedding_tables
 from node.learning.training.master_weights import MasterWeights
 from node.learning.training.state_file import encode_state, require_exportable
 from node.learning.training.tensor_views import gather_tensors, view_tensors
@@ -117,10 +116,6 @@ class ModelTensors:
         """Return the model's PEFT adapter as JSON, for its draft. Empty if it has none."""
         adapter = Adapter.of(self.model, self._named())
         return b"" if adapter is None else adapter.encode().encode()
-
-    def tables(self) -> list[str]:
-        """The names of the embedding tables that are averaged."""
-        return embedding_tables(self.model, self.parameters())
 
     def reshaped(self, local: bytes) -> list[str]:
         """The excluded tensors whose shape differs from that in `local`."""

@@ -1,60 +1,102 @@
-"""The warnings about a script's tables whose rows only one member changes. This module must not import torch."""
+"""The embedding tables that a job shares. This module must not import torch.
 
-from collections.abc import Mapping, Sequence
-from typing import Final
+Secure aggregation hides a member's update in a sum. But if nobody else changes a row, such as a customer's embedding,
+the sum is that member's update. So the proposer declares each table that the members average, and each member compares
+the declaration with the model that it builds. A private job needs none, because its noise covers every row.
+"""
+
+import ast
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
 
 from node.base.messages import Message
+from node.base.sandbox.output import printable
 
 TABLES_SETTING: Final = "tables"
-"""The key in a job's `config` for the names of the embedding tables that the members average."""
-TABLES_NAMED_MAX: Final = 8
-ROWS_FILE_VARIABLE: Final = "LEPTON_SCRIPT_ROWS"
-"""Set only in a simulation: the file in which a site's script stores the rows that it has changed."""
+"""The key in a job's `config` for the names of the embedding tables that the proposer has declared shared."""
 ROWS_MIN: Final = 10
 """A smaller table holds kinds of input, such as the two segments of a text."""
-CHANGED_SHARE_MIN: Final = 0.95
-"""If a member changes fewer of a table's rows, many of them may be its alone."""
-EXCLUSIVE_SHARE_MAX: Final = 0.1
-"""Of the rows that any site changes."""
 
 SHARED_TABLES: Final = (
     "The members average these embedding tables: {tables}. A row that only one member changes shows that member's "
-    "data to all participants, even with secure aggregation. If a table's rows are persons, such as customers, the "
-    "script must list it in `exclude`."
+    "data to all participants, even with secure aggregation. Approve only if no table's rows are persons, such as "
+    "customers."
 )
 """The dashboard translates it."""
-_REMEDY: Final = (
-    "The model shows every participant what such a row has learned, even with secure aggregation. Keep every table "
-    "whose rows are persons, such as customers, at its member: list their names in the `exclude` of lepton.rounds."
+DRAFT_REMEDY: Final = (
+    "If its rows are persons, such as customers, keep it at each member: list it in the script's `exclude`. If they "
+    "mean the same at every member, such as products or words, declare it shared by accepting this."
 )
+SCRIPT_REMEDY: Final = (
+    "If its rows are persons, such as customers, the script must list it in `exclude`. Otherwise, the proposer adds it "
+    f"to `{TABLES_SETTING}` in the job file's `config`."
+)
+PROGRAM_REMEDY: Final = (
+    "If its rows are persons, such as customers, the job needs a training script, whose `exclude` keeps the table at "
+    f"each member. Otherwise, the proposer lists it as `{TABLES_SETTING} = [...]` in the job file's `config`."
+)
+_LAYERS_SHOWN_MAX: Final = 3
+_LOOKUPS: Final = ("embedding", "embedding_bag", "index_select")
 
 
-def listed_tables(names: Sequence[str]) -> str:
-    """The first names, for a message."""
-    more = len(names) - TABLES_NAMED_MAX
-    return ", ".join(names[:TABLES_NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+def declared_tables(config: Mapping[str, Any]) -> list[str]:
+    """The tables that a job's `config` declares shared."""
+    names = config.get(TABLES_SETTING)
+    return [name for name in names if isinstance(name, str)] if isinstance(names, list | tuple) else []
 
 
-def shared_tables_warning(names: Sequence[str]) -> str:
-    """For an approver whose review has not named these tables."""
-    return Message.finding("tables-shared", SHARED_TABLES, tables=listed_tables(names))
+def undeclared_tables(tables: Iterable[str], config: Mapping[str, Any], remedy: str) -> list[str]:
+    """A finding for each of a model's averaged tables that the job's `config` does not declare."""
+    declared = declared_tables(config)
+    template = (
+        "the members would average the embedding table {table}, which is not declared shared. The model would show "
+        "every participant what a row has learned, even with secure aggregation. {remedy}"
+    )
+    names = [printable(name) for name in tables if name not in declared]
+    return [Message.finding("shared-table", template, table=name, remedy=remedy) for name in names]
 
 
-def few_rows_warning(counts: Mapping[str, tuple[int, int]]) -> list[str]:
-    """At most one warning. `counts` has the rows that this member changed in a round, and all rows, by table."""
-    sparse = {name: count for name, count in counts.items() if 0 < count[0] < CHANGED_SHARE_MIN * count[1]}
-    if not sparse:
+def exported_layers_findings(names: Sequence[str], owner: str = "this member") -> list[str]:
+    """The finding for an export that has these excluded tensors, as `owner` has trained them."""
+    if not names:
         return []
-    shares = [f"{changed:,} of the {rows:,} rows of {name}" for name, (changed, rows) in sparse.items()]
-    template = "a round changes only {shares}, so this member may be the only one that changes them. " + _REMEDY
-    return [Message.finding("rows-changed-alone", template, shares=listed_tables(shares))]
+    template = (
+        "the export includes {names}: these excluded layers were trained only on the data of {owner}, and can reveal "
+        "it, such as what each customer has bought. Don't pass the export on"
+    )
+    return [Message.finding("excluded-layers-exported", template, names=listed_layers(names), owner=owner)]
 
 
-def exclusive_rows_warning(counts: Mapping[str, tuple[int, int]]) -> list[str]:
-    """At most one warning. `counts` has the rows that exactly one site changed, and those that any did, by table."""
-    exposed = {name: count for name, count in counts.items() if count[0] > EXCLUSIVE_SHARE_MAX * count[1]}
-    if not exposed:
+def listed_layers(names: Sequence[str]) -> str:
+    """The first names, for a message. The proposer has chosen them."""
+    more = len(names) - _LAYERS_SHOWN_MAX
+    return printable(", ".join(names[:_LAYERS_SHOWN_MAX])) + (f" and {more} more" if more > 0 else "")
+
+
+def indexed_tables(parameters: Sequence[str], sources: Mapping[str, str]) -> list[str]:
+    """Those parameters whose rows the code looks up, as in `self.customers[ids]`. `sources` has its files by name."""
+    if not parameters:
         return []
-    shares = [f"{alone:,} of the {changed:,} trained rows of {name}" for name, (alone, changed) in exposed.items()]
-    template = "in round 1, {shares} were changed by a single site. " + _REMEDY
-    return [Message.finding("rows-changed-alone", template, shares=listed_tables(shares))]
+    indexed = set()
+    for text in (text for name, text in sources.items() if name.endswith(".py")):
+        with suppress(SyntaxError, ValueError, RecursionError, MemoryError):
+            indexed |= {_last_name(table) for node in ast.walk(ast.parse(text)) for table in _looked_up(node)}
+    return [name for name in parameters if name.rpartition(".")[2] in indexed]
+
+
+def _looked_up(node: ast.AST) -> Iterator[ast.expr]:
+    """The expressions of which this one may take some rows. A slice takes positions."""
+    match node:
+        case ast.Subscript(value=table, slice=ast.Tuple(elts=[index, *_]) | index):
+            if not isinstance(index, ast.Slice | ast.Constant | ast.UnaryOp):
+                yield table
+        case ast.Call(func=ast.Attribute(value=owner, attr=function), args=arguments) if function in _LOOKUPS:
+            yield from (owner, *arguments)
+
+
+def _last_name(expression: ast.expr) -> str:
+    match expression:
+        case ast.Name(id=name) | ast.Attribute(attr=name) | ast.Subscript(slice=ast.Constant(value=str(name))):
+            return name
+    return ""

@@ -6,10 +6,12 @@ proposer runs that initialization, and it distributes the result as a start file
 
 import numpy as np
 
+from node.base.messages import without_label
 from node.base.ml.ports import LearnerError
 from node.learning.program.instance import build_reproducibly
 from node.learning.program.loader import format_names, frozen_digests, instance_variances, shared_tensors
 from node.learning.program.start_recipe import with_start
+from node.learning.program.table_findings import table_findings
 from node.learning.spec.modelfile import write_start
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
@@ -18,9 +20,16 @@ from node.learning.spec.size import require_size
 from node.learning.training.model import check_private_program
 
 
-def build_start_file(recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSION) -> bytes:
-    """Build the program's model and return its start file. Raises `LearnerError`."""
+def build_start_file(
+    recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSION, *, is_proposal: bool = False
+) -> bytes:
+    """Build the program's model and return its start file. Raises `LearnerError`.
+
+    A proposal must declare the model's embedding tables, or every member's approval would stop.
+    """
     module = build_reproducibly(recipe)
+    if is_proposal and (undeclared := table_findings(recipe, module)):
+        raise LearnerError("\n".join(map(without_label, undeclared)))
     plain = instance_variances(module) if version >= PLAIN_PYTORCH_VERSION else ()
     shared = shared_tensors(module, plain)
     require_size(sum(value.numel() for value in shared.values()))

@@ -354,7 +354,7 @@ def _list_devices() -> _Reply:
 def _build_start(request: StartRequest, recipe: bytes) -> _Reply:
     from node.learning.training.start_model import build_start_file
 
-    return {}, [build_start_file(JobSpec.parse(recipe).recipe, request.version)]
+    return {}, [build_start_file(JobSpec.parse(recipe).recipe, request.version, is_proposal=True)]
 
 
 def main() -> None:

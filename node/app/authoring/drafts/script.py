@@ -14,6 +14,8 @@ import safetensors.numpy
 from node.app.authoring.drafts.pooled import pooled_lines
 from node.app.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
 from node.app.authoring.drafts.script_arguments import portable_arguments
+from node.app.authoring.drafts.script_classes import listed_classes, output_classes, private_class_findings
+from node.app.authoring.drafts.script_notes import file_notes, listed, model_notes, size_notes
 from node.app.authoring.drafts.script_pins import declared_pins
 from node.app.authoring.drafts.script_privacy import PRIVATE_NOTES, privacy_lines
 from node.app.authoring.drafts.script_sources import (
@@ -25,9 +27,8 @@ from node.app.authoring.drafts.script_sources import (
 )
 from node.app.authoring.drafts.script_sums import Trace, buffers_from_sums, sums_lines, sums_notes, without_buffers
 from node.app.authoring.drafts.variables import variable_notes
-from node.app.text.units import counted
+from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
-from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.base.ml.selection import evident_selection
 from node.base.sandbox.bundle import SINGLE_FILE, pack, read_text
 from node.base.sandbox.dataset_cache import cache_variables
@@ -43,7 +44,6 @@ from node.learning.script.environment import (
     WRAPPED_VARIABLE,
     ScriptError,
 )
-from node.learning.script.kept import MODULES_OF_LAST_ROUND
 from node.learning.script.layout import (
     LAYOUT_FILE,
     METRICS_SETTING,
@@ -55,8 +55,8 @@ from node.learning.script.layout import (
 from node.learning.script.peft_adapter import ADAPTER_FILE
 from node.learning.script.private_jobs import require_same_privacy
 from node.learning.script.process import PYTHON_VARIABLE, Introduction, ScriptProcess, link_files, metrics_in
-from node.learning.spec.shared_tables import SHARED_TABLES, TABLES_SETTING, listed_tables
-from node.learning.spec.statistics import CATEGORY_ROWS_MIN
+from node.learning.spec.class_lists import CLASSES_FILE, ClassList, decode_classes, encode_classes
+from node.learning.spec.shared_tables import DRAFT_REMEDY, TABLES_SETTING, undeclared_tables
 from node.learning.spec.variables import ROUNDS_VARIABLE
 
 _ENTRY: Final = f'''"""Runs the script in {SCRIPT_FOLDER}/, whose model has the tensors in {LAYOUT_FILE}."""
@@ -68,12 +68,13 @@ build_model, load_data, train, evaluate = script.build_model, script.load_data, 
 loss, predict = script.loss, script.predict
 '''
 NO_METRIC_CODE: Final = "no-selection-metric"
-_NAMES_SHOWN_MAX: Final = 4
-_TABLES_MAX: Final = 64
-_RANKS_NOTE: Final = (
-    "The script uses torch.distributed or Accelerate, so each member runs it on as many ranks as its `workers`."
+_RANKS_NOTE: Final = Message.finding(
+    "script-ranks",
+    "The script uses torch.distributed or Accelerate, so each member runs it on as many ranks as its `workers`.",
 )
-_CALLBACK_NOTE: Final = "A member with several `workers` runs the script on as many ranks, if its trainer can use them."
+_CALLBACK_NOTE: Final = Message.finding(
+    "script-ranks", "A member with several `workers` runs the script on as many ranks, if its trainer can use them."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,8 @@ class ScriptDraft:
     """The script's files and the extra ones, which the participants will receive."""
     arguments: tuple[str, ...]
     notes: tuple[str, ...]
+    classes: str = ""
+    """The names of the classes, with which the participants will compare theirs. Empty if the script has none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +104,7 @@ class _Run:
     trace: Trace
     adapter: str
     """See `Adapter`. Empty if the model has none."""
+    classes: list[ClassList]
     needs_torchrun: bool = False
 
 
@@ -140,13 +144,15 @@ def draft_script(
     job without an evident metric selects no best model, instead of asking the user to name one. `sites` are all the
     data paths as the user wrote them, if `data` is not the only one. `environment` is where the script runs.
     `protocol` is the network's version, if it is known. With `epsilon`, the job is differentially private.
+
+    Accepting the finding `shared-table` declares that embedding table shared, in the job file.
     """
     if script.suffix != ".py" or not script.is_file():
         raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
     draft = DraftFiles.plan(out, files=[path for path in files if not has_code(path)], data=data, force=force)
     script, sites, data = script.resolve(), sites or [data], data.resolve()
     code = opened_code(script, arguments, filter(has_code, files), data)
-    words, doubts = portable_arguments(arguments, [*sites, data], {**code, **draft.extra})
+    words, doubts = portable_arguments(arguments, [*sites, data], {**code, **draft.extra}, script_sources(script, ()))
     interpreter = None if environment is None else environment.inspect()
     packages = OWN_PACKAGES if interpreter is None else interpreter.packages
     pins, pin_notes = declared_pins(script)
@@ -161,7 +167,9 @@ def draft_script(
         program = _program_files(copy, run, pins)
         # A private job selects no best model, so it needs no evident metric.
         recipe, metric_note = _recipe_lines(run.facts, run.metrics, runs_unedited=runs_unedited or run.facts.is_private)
-        config = _model_config(script, words, code, copy, run)
+        tables = [] if run.facts.is_private else run.facts.all_tables(copy.sources)
+        require_accepted([*doubts, *_publishing_findings(run, copy, tables, words)])
+        config = _model_config(script, words, code, copy, run, tables)
         notes = [*_run_notes(run, copy, metric_note), *doubts, *_variable_notes(copy, draft.extra, words)]
         if torchrun.SETTING in config and epsilon is None:
             notes.append(_CALLBACK_NOTE if config[torchrun.SETTING] == torchrun.CALLBACK else _RANKS_NOTE)
@@ -177,8 +185,18 @@ def draft_script(
         (arrays := Path(scratch, "initial")).write_bytes(run.initial)
         draft.write("\n".join(lines), program, arrays, copy.origins)
     # These describe this machine, so they stay out of the job file.
-    notes += [*_examples_notes(run.facts), *pin_notes, *version_warnings(pack(SINGLE_FILE, program), packages)]
-    return ScriptDraft(run.facts.default, draft.program, (*copy.sources, *draft.extra), tuple(words), tuple(notes))
+    notes += [*size_notes(run.facts), *pin_notes, *version_warnings(pack(SINGLE_FILE, program), packages)]
+    shared = (*copy.sources, *draft.extra)
+    return ScriptDraft(
+        run.facts.default, draft.program, shared, tuple(words), tuple(notes), listed_classes(run.classes)
+    )
+
+
+def _publishing_findings(run: _Run, copy: _Copy, tables: Sequence[str], words: Sequence[str]) -> list[str]:
+    """What the job would reveal, unless the proposer confirms that it is no personal data."""
+    if run.facts.is_private:
+        return private_class_findings(run.classes, [*copy.sources.values(), *words])
+    return undeclared_tables(tables, {}, DRAFT_REMEDY)
 
 
 def _copy_code(
@@ -203,21 +221,23 @@ def _program_files(copy: _Copy, run: _Run, pins: Sequence[str]) -> dict[str, str
     files = {SINGLE_FILE: _ENTRY, LAYOUT_FILE: layout, "requirements.txt": "\n".join(copy.requirements)}
     if run.adapter:
         files[ADAPTER_FILE] = run.adapter
+    if run.classes:
+        files[CLASSES_FILE] = encode_classes(run.classes)
     if pins:
         files[PINS_FILE] = "\n".join(pins)
     return files | {os.path.normpath(f"{SCRIPT_FOLDER}/{path}"): text for path, text in copy.sources.items()}
 
 
 def _model_config(
-    script: Path, words: Sequence[str], code: Mapping[str, Path], copy: _Copy, run: _Run
+    script: Path, words: Sequence[str], code: Mapping[str, Path], copy: _Copy, run: _Run, tables: Sequence[str]
 ) -> dict[str, object]:
     config: dict[str, object] = {"script": script.name, "arguments": words, VERSION_SETTING: VERSION}
     if run.facts.removes_data_parallel:
         config[UNWRAPPED_SETTING] = True
     if run.metrics and not run.facts.is_private:
         config[METRICS_SETTING] = list(run.metrics)
-    if run.facts.tables and not run.facts.is_private:
-        config[TABLES_SETTING] = run.facts.tables[:_TABLES_MAX]
+    if tables:
+        config[TABLES_SETTING] = list(tables)
     if code:
         config[WORKING_FILES_SETTING] = sorted(code)
     if torchrun.uses_process_group(copy.sources.values()):
@@ -312,6 +332,7 @@ def _run_to_loop(
         trace = Trace.of(process)
         _, (initial, modules) = process.call({"do": "initial"})
         _, (adapter,) = process.call({"do": "adapter"})
+        _, (classes,) = process.call({"do": "classes"})
         # The script still has the initial model.
         reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [safetensors.numpy.save({}), b""])
         if process.introduction.is_private:
@@ -324,7 +345,8 @@ def _run_to_loop(
     layout = replace(process.introduction.layout, same=trace.same)
     layout, initial = without_buffers(layout, initial, buffers_from_sums(trace, start, scratch))
     facts = replace(process.introduction, layout=layout)
-    return _Run(facts, initial, metrics_in(reply), loaded, opened, trace, adapter.decode())
+    published = output_classes(decode_classes(classes), facts)
+    return _Run(facts, initial, metrics_in(reply), loaded, opened, trace, adapter.decode(), published)
 
 
 def _recipe_lines(
@@ -332,41 +354,43 @@ def _recipe_lines(
 ) -> tuple[list[str], str]:
     """The lines of `[recipe]`, and a note on the job's result."""
     if not facts.evaluates:
-        return ["held_out = false"], "The script passes no `evaluate`, so the job's result is the last round's model."
+        template = "The script passes no `evaluate`, so the job's result is the last round's model."
+        return ["held_out = false"], Message.finding("script-result", template)
     lines = ["held_out = true  # the script's own validation data"]
     other = next((name for name in metrics if "loss" not in name.lower()), "accuracy")
     example = f'metric = {{ name = {to_toml(other)}, direction = "maximize" }}  # or "minimize"'
     if "loss" in numbers_in(metrics):
         if not facts.is_private:
             lines += ["# To select the best model by another of the script's metrics:", f"# {example}"]
-        return lines, "The job's result is the model with the lowest validation loss."
+        return lines, Message.finding("script-result", "The job's result is the model with the lowest validation loss.")
     if (selection := evident_selection(metrics)) is not None:
         direction, best = ("maximize", "highest") if selection.maximize else ("minimize", "lowest")
         lines.append(f'metric = {{ name = {to_toml(selection.name)}, direction = "{direction}" }}')
-        return lines, f"The job's result is the model with the {best} `{selection.name}`."
+        template = "The job's result is the model with the {best} `{metric}`."
+        return lines, Message.finding("script-result", template, best=best, metric=selection.name)
     if runs_unedited:
         return ["held_out = false"], Message.finding(
             "selection-not-evident",
             "Lepton cannot tell whether higher or lower is better for {metrics}, so the result is the last round's "
             "model, and the scores are only in the script's output. To select the best model, return a `loss` from "
             "`evaluate`, or name a metric and its direction in the job file. A simulation takes: --set {setting}",
-            metrics=_listed(list(metrics)),
+            metrics=listed(list(metrics)),
             setting=shlex.quote(f'recipe.metric={{name={to_toml(other)}, direction="maximize"}}'),
         )
     return [*lines, f"# {example}"], Message.finding(
         NO_METRIC_CODE,
         "`evaluate` returns no loss, so the job cannot run yet. Set `metric` in the job file to one of the script's: "
         "{metrics}.",
-        metrics=_listed(list(metrics)),
+        metrics=listed(list(metrics)),
     )
 
 
 def _run_notes(run: _Run, copy: _Copy, metric_note: str) -> list[str]:
-    result_notes = PRIVATE_NOTES if run.facts.is_private else (metric_note, *_publishing_notes(run.facts))
+    result_notes = PRIVATE_NOTES if run.facts.is_private else (metric_note,)
     return [
-        *_model_notes(run.facts),
+        *model_notes(run.facts),
         *result_notes,
-        *_file_notes(copy.configs, copy.unsent),
+        *file_notes(copy.configs, copy.unsent),
         *sums_notes(run.trace, run.facts.layout.from_sums),
     ]
 
@@ -374,69 +398,3 @@ def _run_notes(run: _Run, copy: _Copy, metric_note: str) -> list[str]:
 def _variable_notes(copy: _Copy, extra: Mapping[str, Path], words: Sequence[str]) -> list[str]:
     settings = [path.read_text(errors="replace") for path in extra.values() if path.suffix in (".yaml", ".yml")]
     return list(variable_notes([*copy.sources.values(), *settings, *words]))
-
-
-def _examples_notes(facts: Introduction) -> list[str]:
-    if facts.examples >= CATEGORY_ROWS_MIN:
-        return []
-    return [f"A member needs at least {CATEGORY_ROWS_MIN} training examples, but you have {facts.examples}."]
-
-
-def _model_notes(facts: Introduction) -> list[str]:
-    layout = facts.layout
-    averaged = f"{counted(len(layout.parameters), 'parameter tensor')} and {counted(len(layout.buffers), 'buffer')}"
-    notes = [f"The members average {averaged}. Every participant receives your initial values of them."]
-    if layout.frozen is not None:
-        notes.append("Frozen parameters are never sent, and must be identical at every member.")
-    if layout.excluded:
-        notes.append(
-            Message.note(
-                "tensors-excluded",
-                "These stay at each member, because of `exclude`: {tensors}.",
-                tensors=_listed(layout.excluded),
-            )
-        )
-    if facts.tables and not facts.is_private:
-        notes.append(Message.note("tables-shared", SHARED_TABLES, tables=listed_tables(facts.tables)))
-    if facts.keeps_modules and facts.end_with == "best":
-        notes.append(MODULES_OF_LAST_ROUND)
-    unaveraged = [name for name in layout.unaveraged if name not in layout.from_sums]
-    if names := [name for name in unaveraged if not name.endswith("num_batches_tracked")]:
-        notes.append(
-            Message.note(
-                "tensors-not-averaged",
-                "These stay at each member, because they are integers, empty or infinite: {tensors}.",
-                tensors=_listed(names),
-            )
-        )
-    return notes
-
-
-def _publishing_notes(facts: Introduction) -> list[str]:
-    if not facts.evaluates or facts.validation_examples >= REPORTED_ROWS_MIN:
-        return []
-    return [
-        f"Selecting the best model needs `validation_examples` of at least {REPORTED_ROWS_MIN}: in total if the job is "
-        f"secure, and otherwise at one member. Yours is {facts.validation_examples or 'not given'}. With too few, the "
-        "result is the last round's model."
-    ]
-
-
-def _file_notes(configs: Sequence[str], unsent: Sequence[str]) -> list[str]:
-    notes = []
-    if configs:
-        notes.append(f"The participants receive the configs that Hydra read: {_listed(configs)}.")
-    if unsent:
-        notes.append(
-            Message.note(
-                "files-not-sent",
-                "The script read {files}, which the job will lack. Give what it needs with --file.",
-                files=_listed(unsent),
-            )
-        )
-    return notes
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = len(names) - _NAMES_SHOWN_MAX
-    return ", ".join(names[:_NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

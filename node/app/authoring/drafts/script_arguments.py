@@ -13,14 +13,16 @@ _PATH_OPTION: Final = re.compile(r"(dir|directory|folder|path|root|(?<!pro)file)
 
 
 def portable_arguments(
-    arguments: Sequence[str], data: Sequence[Path], extra: Mapping[str, Path]
+    arguments: Sequence[str], data: Sequence[Path], extra: Mapping[str, Path], sources: Mapping[str, str]
 ) -> tuple[list[str], list[str]]:
     """Replace paths to the data or to extra files with ones that work at every member. Also returns notes.
 
     A bare name, as in `--dataset digits`, may not be a path. It counts as one only if `data` spells it the same way.
+    That is certain if the script, whose files are in `sources`, has no other way to find its data.
     """
     places = [*extra.items(), *((DATA_PLACEHOLDER, path.resolve()) for path in data)]
     words, notes = list(arguments), list[str]()
+    doubts: list[str] = []
     for at, word in enumerate(arguments):
         option, equals, value = word.partition("=") if "=" in word and not os.path.exists(word) else ("", "", word)
         # Hydra's overrides may quote a value.
@@ -37,7 +39,7 @@ def portable_arguments(
             shown = f"`{flag} {word}`" if flag else f"`{word}`"
             if Path(value) not in data:
                 notes.append(
-                    Message.note(
+                    Message.finding(
                         "argument-kept",
                         "The argument {argument} stays as it is. If it is your data's path, write ./{value} in it.",
                         argument=shown,
@@ -45,7 +47,7 @@ def portable_arguments(
                     )
                 )
                 continue
-            notes.append(
+            doubts.append(
                 Message.finding(
                     "argument-replaced",
                     "in the argument {argument}, each member's data path replaces {value}. If it is a name and not a "
@@ -56,4 +58,7 @@ def portable_arguments(
             )
         place, slash = Path(found[0], path.relative_to(found[1])).as_posix(), "/" if value.endswith("/") else ""
         words[at] = f"{option}{equals}{quote}{place}{slash}{quote}"
+    has_other_way = any("data_path" in text and "lepton" in text for text in sources.values())
+    if has_other_way or sum(DATA_PLACEHOLDER in word for word in words) > 1:
+        notes += doubts
     return words, notes

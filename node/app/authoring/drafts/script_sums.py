@@ -102,7 +102,7 @@ def sums_notes(trace: Trace, from_sums: list[str]) -> Iterator[str]:
             sums=", ".join(one.describe() for one in trace.sums),
         )
     if from_sums:
-        yield Message.note(
+        yield Message.finding(
             "buffers-from-sums",
             "Each member computes these buffers from the sums, so your values are not sent: {tensors}.",
             tensors=", ".join(from_sums),
