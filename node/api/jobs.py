@@ -47,19 +47,20 @@ class Draft:
     def text(self, file: Path | str, *, name: str = "", purpose: str = "", epsilon: float | None = None) -> str:
         """Render the job as TOML for editing. `file` is the path that it will be saved under.
 
-        With `epsilon`, the job is differentially private. Its ranges and categories must then be public knowledge.
-        Raises `FindingError` for a finding that the draft was not told to accept.
+        With `epsilon`, the job is differentially private. Raises `FindingError` if its ranges and categories then come
+        from the rows, unless `Jobs.draft` was told to accept `ranges-from-rows`.
         """
-        with accepting(self.accepted):
-            require_accepted(self.job.plan(is_private=epsilon is not None).notes)
         label = f"the risk of {self.job.event}" if self.job.event else self.job.label.name
-        return self.job.text(
+        text = self.job.text(
             source=self.source,
             out=str(file),
             name=name or f"Predict {label}",
             purpose=purpose or f"to predict {label}",
             epsilon=epsilon,
         )
+        with accepting(self.accepted):
+            require_accepted(self.job.findings(is_private=epsilon is not None))
+        return text
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,6 @@ from node.api import Member
 from node.api.datasets.local_data import find_data
 from node.api.jobs import Draft
 from node.app.authoring.drafts.columns import Input
-from node.app.authoring.drafts.templates import PUBLIC_KNOWLEDGE
 from node.app.consent.datasets.outdated import OUTDATED_CODES
 from node.base.errors import EXPLAINED
 from node.base.findings.acceptance import accepting
@@ -43,15 +42,12 @@ async def draft(
     job = drafted.job
     text = drafted.text("job.toml", name=name, purpose=purpose, epsilon=epsilon)
     plan = job.plan(is_private=epsilon is not None)
-    remarks = [*job.notes, *plan.notes]
-    if epsilon is not None:
-        remarks += [PUBLIC_KNOWLEDGE, *job.unit_notes]
     return {
         "text": text,
         "names": [name for name in (job.label.name, job.event, *(column.name for column in job.inputs)) if name],
         "label": _column(job.label),
         "inputs": [_column(column) for column in plan.inputs],
-        "remarks": remarks,
+        "remarks": job.findings(is_private=epsilon is not None),
         "approval_options": list(job.read_as),
     }
 

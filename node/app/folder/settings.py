@@ -1,7 +1,6 @@
 """The member's folder and its settings. docs/internals/member-folder.md describes each file."""
 
 import ipaddress
-import json
 import os
 import re
 import stat
@@ -30,6 +29,7 @@ from node.base.ml.accounting import DEFAULT_DELTA
 from node.base.names import OrgId, is_org_id
 from node.base.output_links import OUTPUTS_FOLDER
 from node.base.ownership import whose
+from node.base.toml_text import setting
 from node.edge.compute.settings import Compute
 
 MODELS_KEPT_MIN = 4
@@ -485,8 +485,7 @@ def _check_owner(root: Path) -> None:
 def write_settings(root: Path, settings: Settings) -> None:
     """Write `node.toml`, without its tables."""
     plain = {name: value for name, value in settings if not isinstance(value, BaseModel | dict | None)}
-    # A JSON string is also a valid TOML string, with quotes and backslashes escaped.
-    lines = [f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in plain.items()]
+    lines = [setting(name, value) for name, value in plain.items()]
     Folder(root).settings.write_text(
         "# The daemon reads this file at startup. See Lepton's docs/reference/node-toml.md for all settings.\n"
         + "\n".join(lines)

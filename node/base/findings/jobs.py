@@ -11,6 +11,19 @@ DECLARED: Final = (
         "A private job's δ is at least 1 / rows, which permits revealing whole rows. One row could trigger this, so "
         "it does not stop the approval. Ask for a smaller `delta`.",
     ),
+    Declaration("draft-checkbox", Outcome.REPAIRS, "A draft reads the empty cells of a checkbox's column as no."),
+    Declaration(
+        "draft-dates",
+        Outcome.DETAIL,
+        "A column may have serial dates or placeholder dates. The draft's table of columns and its comments say so.",
+    ),
+    Declaration(
+        "draft-missing-codes",
+        Outcome.REPAIRS,
+        "A draft treats values such as 999 as missing. To keep one, draft again with `--real`.",
+    ),
+    Declaration("draft-spellings", Outcome.REPAIRS, "How a draft reads categories that differ only in case."),
+    Declaration("draft-unlabelled", Outcome.DETAIL, "Training will exclude the rows that have no label."),
     Declaration("earlier-outputs-deleted", Outcome.REPAIRS, "The files of an earlier attempt to approve were deleted."),
     Declaration("job-device", Outcome.DETAIL, "The device on which the job runs at this member."),
     Declaration("job-footprint", Outcome.DETAIL, "A large job's disk space and traffic. The review's summary has it."),
@@ -23,6 +36,11 @@ DECLARED: Final = (
     ),
     Declaration("job-start-traffic", Outcome.DETAIL, "The size of the initial model that the proposer sends."),
     Declaration("keep-until", Outcome.REPAIRS, "Members delete the files of a job or study after its `keep_until`."),
+    Declaration(
+        "label-restated",
+        Outcome.REPAIRS,
+        "A column restates the label, so the draft has it commented out. Uncomment it if it is known in advance.",
+    ),
     Declaration(
         "masks-added",
         Outcome.REPAIRS,
@@ -53,6 +71,7 @@ DECLARED: Final = (
         "a job with the earlier participants.",
     ),
     Declaration("privacy-terms-invalid", Outcome.REFUSES, "A job's privacy terms contradict each other. Refuse it."),
+    Declaration("privacy-unit-chosen", Outcome.REPAIRS, "A private draft protects the persons of a repeating id."),
     Declaration(
         "private-weights-clipped",
         Outcome.INFORMS,
@@ -65,6 +84,12 @@ DECLARED: Final = (
         "What a job's protection cannot do with its terms, such as hide an update between two participants.",
     ),
     Declaration(
+        "ranges-from-rows",
+        Outcome.STOPS,
+        "A private draft would take its ranges, categories and missing-value codes from the rows, and proposing it "
+        "would publish them without noise. Draft it from a schema, or accept this and check them in the file.",
+    ),
+    Declaration(
         "robust-rule-unmasked",
         Outcome.INFORMS,
         "A robust rule must compare the updates, so the job cannot have secure aggregation.",
@@ -74,6 +99,7 @@ DECLARED: Final = (
         Outcome.DETAIL,
         "A job without secure aggregation cannot pool its metrics, so each member publishes a rounded score.",
     ),
+    Declaration("trees-may-suit", Outcome.DETAIL, "On a large table, `--model trees` is often more accurate."),
     Declaration(
         "units-may-differ",
         Outcome.STOPS,

@@ -11,7 +11,6 @@ import typer
 from node.api import Member
 from node.api.member import known_protocol
 from node.app.authoring.drafts.program import require_replaceable
-from node.app.authoring.drafts.templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
 from node.app.text.member_lists import some_of
 from node.app.text.units import counted
 from node.base.findings.acceptance import accepting
@@ -249,11 +248,7 @@ def _from_table(
         )
     write_out(out, draft.text(out, name=target.name, purpose=target.purpose, epsilon=epsilon), private=True)
     plan = draft.job.plan(is_private=epsilon is not None)
-    notes = [*draft.job.notes, *plan.notes]
-    if epsilon is not None:
-        notes += [PUBLIC_KNOWLEDGE, *draft.job.unit_notes]
-    elif draft.job.suits_trees:
-        notes.append(TREES_SUGGESTION)
+    notes = draft.job.findings(is_private=epsilon is not None)
     try:
         # Validate after writing, so that a draft that exceeds a limit is there to be edited.
         Member(folder.dir, say=notes.append).jobs.read(out)
@@ -274,12 +269,10 @@ def _columns_summary(label: "Input", inputs: Sequence["Input"]) -> str:
     summary = f"The job predicts {label.name} from {counted(len(taken), 'column')}"
     if excluded := len(inputs) - len(taken):
         summary += f", and excludes {excluded:,}"
+    advice = "Delete any input that you won't know when you predict"
     if suspects := [column.name for column in taken if may_leak(column)]:
-        return (
-            f"{summary}.\nWARNING: {some_of(suspects)} may give {label.name} away, which makes scores too good. "
-            "Delete any input that you won't know when you predict."
-        )
-    return f"{summary}. Delete any input that you won't know when you predict."
+        advice += f", and check {some_of(suspects)}"
+    return f"{summary}. {advice}."
 
 
 def _label_row(label: "Input") -> tuple[str, str, str]:

@@ -124,11 +124,10 @@ def test_changing_a_setting_keeps_comments_and_tables(tmp_path):
     assert (tmp_path / "node.toml").read_text() == text.replace("127.0.0.1:1", "0.0.0.0:7400")
 
 
-def test_setting_in_an_unusual_form_is_left_to_the_operator(tmp_path):
+def test_setting_with_a_quoted_key_is_changed(tmp_path):
     text = 'org = "east"\n"listen" = "127.0.0.1:1"\n[web]\nlisten = "127.0.0.1:7480"\n'
     (tmp_path / "node.toml").write_text(text)
 
-    with pytest.raises(SettingsError, match="there yourself"):
-        set_setting(tmp_path, "listen", "0.0.0.0:7400")
+    set_setting(tmp_path, "listen", "0.0.0.0:7400")
 
-    assert (tmp_path / "node.toml").read_text() == text
+    assert (tmp_path / "node.toml").read_text() == text.replace("127.0.0.1:1", "0.0.0.0:7400")

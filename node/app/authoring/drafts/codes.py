@@ -66,7 +66,8 @@ def code_notes(codes: Sequence[SuspectedCode]) -> list[str]:
         return []
     options = Message(" ").join(Message.remedy("real", f"{code.column}={code.value}") for code in codes)
     listed = ", ".join(f"{code.value} in {code.column} ({counted(code.rows, 'row')})" for code in codes)
-    return [f"treated as missing-value codes: {listed}. For any that is a real value, draft again with " + options]
+    template = "treated as missing-value codes: {codes}. For any that is a real value, draft again with {options}"
+    return [Message.finding("draft-missing-codes", template, codes=listed, options=options)]
 
 
 def with_date_warnings(inputs: Sequence[Input], table: Any, file_kind: str) -> tuple[list[Input], list[str]]:
@@ -78,7 +79,10 @@ def with_date_warnings(inputs: Sequence[Input], table: Any, file_kind: str) -> t
             cells = plain(table[column.name].combine_chunks())
             is_date = column.kind == "date"
             remarks = placeholder_dates(column.name, cells) if is_date else _serials(column.name, cells, file_kind)
-        notes += [f"column {column.name} {remark}" for remark in remarks]
+        notes += [
+            Message.finding("draft-dates", "column {column} {remark}", column=column.name, remark=remark)
+            for remark in remarks
+        ]
         checked.append(replace(column, remarks=(*remarks, *column.remarks)))
     return checked, notes
 

@@ -9,11 +9,12 @@ from typing import Any, Final
 import numpy as np
 import pyarrow.compute as pc
 
-from node.app.authoring.files.schemafile import RARE_ROWS, quoted
+from node.app.authoring.files.schemafile import RARE_ROWS
 from node.app.text.units import counted
 from node.base.column_names import is_named_as_count
 from node.base.text import unsafe_character
 from node.base.time_zones import NO_ZONE
+from node.base.toml_text import to_toml
 from node.learning.spec.recipe import COLUMNS_MAX
 from node.ledger.contracts.schemas import SchemaColumn
 from node.tables import (
@@ -138,7 +139,7 @@ def as_label(column: DraftColumn, cells: Any) -> Input:
 
 def identifier_reason(name: str, evidence: str, *, repeats: bool) -> str:
     """Why an identifier is excluded."""
-    advice = f"; to hold out whole groups of rows, set held_out = {quoted(name)}" if repeats else ""
+    advice = f"; to hold out whole groups of rows, set held_out = {to_toml(name)}" if repeats else ""
     return f"probably an identifier ({evidence}){advice}"
 
 

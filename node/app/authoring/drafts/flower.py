@@ -13,7 +13,7 @@ from typing import Final
 from node.app.authoring.drafts.flower_config import flatten, read_node_config, with_run_config
 from node.app.authoring.drafts.flower_requirements import advice_for_missing, requirements_for
 from node.app.authoring.drafts.pooled import pooled_lines
-from node.app.authoring.drafts.program import DEADLINE_LINE, DraftFiles, comment, to_toml
+from node.app.authoring.drafts.program import DEADLINE_LINE, DraftFiles
 from node.base.config_files import parse_toml, read_config_text
 from node.base.environment import child_environment
 from node.base.extras import install_extra
@@ -21,6 +21,7 @@ from node.base.file_limits import OversizedError
 from node.base.sandbox import background
 from node.base.sandbox.bundle import SINGLE_FILE, TEXT_SUFFIXES, pack, read_text
 from node.base.sandbox.requirements import RequirementError, require_installed
+from node.base.toml_text import comment, comment_line, setting, to_toml
 from node.learning.flower.app import APP_FOLDER, DEPLOYMENT, REQUIREMENT, SETTINGS_FILE, Config, FlowerError
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
@@ -208,17 +209,18 @@ def _job_text(
         *(line for difference in draft.differences for line in comment(difference, "- ")),
         "#",
         *comment(f"The configs are in {draft.program.name}/{SETTINGS_FILE}. To change them, draft again with --force."),
-        *(f"#   {json.dumps(key)} = {json.dumps(value)}" for key, value in settings["run_config"].items()),
-        *(f"#   node: {json.dumps(key)} = {json.dumps(value)}" for key, value in settings["node_config"].items()),
-        f"\nname = {to_toml(name)}",
-        f"purpose = {to_toml(purpose)}",
-        f"rounds = {draft.rounds}",
+        *(comment_line(f"  {to_toml(key)} = {to_toml(value)}") for key, value in settings["run_config"].items()),
+        *(comment_line(f"  node: {to_toml(key)} = {to_toml(value)}") for key, value in settings["node_config"].items()),
+        "",
+        setting("name", name),
+        setting("purpose", purpose),
+        setting("rounds", draft.rounds),
         DEADLINE_LINE,
         *pooled_lines(["loss"] if can_pool else [], protocol),
         "\n[aggregation]",
-        *(f"{key} = {json.dumps(value)}" for key, value in aggregation.items()),
+        *(setting(key, value) for key, value in aggregation.items()),
         "\n[recipe]",
-        f"held_out = {json.dumps(settings['evaluate_config'] is not None)}  # the ClientApp's own validation data",
+        setting("held_out", settings["evaluate_config"] is not None, "the ClientApp's own validation data"),
         "# The best model has the lowest loss. To use another of the ClientApp's metrics:",
         '# metric = { name = "accuracy", direction = "maximize", range = [0, 1] }',
         "",

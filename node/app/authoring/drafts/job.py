@@ -31,17 +31,16 @@ from node.app.authoring.drafts.columns import (
 )
 from node.app.authoring.drafts.drafters import drafter_for
 from node.app.authoring.drafts.errors import JobDraftError
-from node.app.authoring.drafts.leakage import with_leakage_warnings
+from node.app.authoring.drafts.leakage import without_leaks
+from node.app.authoring.drafts.privacy import disclosure_findings, unit_notes
 from node.app.authoring.drafts.series import Log, SeriesOptions, SeriesPlan, plan_series, read_log
 from node.app.authoring.drafts.settings import Problem
 from node.app.authoring.drafts.text import job_text
-from node.app.text.units import counted
 from node.base.messages import Message, has_code
 from node.base.ml.ports import LearnerError
 from node.base.read_hints import zone_choice
 from node.base.text import unsafe_character
 from node.learning.data.parsing import select_rows, survival_labels
-from node.learning.data.persons import unit_warning
 from node.learning.data.survival import times_and_events
 from node.learning.data.table import joined
 from node.learning.spec.columns import Survival
@@ -77,6 +76,11 @@ from node.tables.repeated_names import require_unambiguous
 
 TREES_ROWS_MIN: Final = 3_000
 """Trees are suggested for tables with more rows. Smaller ones don't gain from them."""
+TREES_SUGGESTION: Final = Message.finding(
+    "trees-may-suit",
+    "On a table of this size, gradient-boosted trees are often more accurate. To draft them, add --model trees. Their "
+    "histograms reveal more about your rows than this job's updates do; see docs/tabular.md#know-what-trees-reveal.",
+)
 _NO_SERIES: Final = SeriesOptions()
 _CHECKBOX_LABEL: Final = (
     "cannot predict {name}: it looks like a checkbox, but an empty label or event means unknown. If it means no here, "
@@ -127,18 +131,15 @@ class JobDraft:
         reason = "it identifies persons, and is the privacy unit"
         return tuple(Input(column.name, why_not=reason) if column.name == unit else column for column in self.inputs)
 
-    @property
-    def unit_notes(self) -> list[str]:
-        """What the proposer of a private job must know about its privacy unit."""
-        if (persons := self.persons) is None:
-            return [] if (column := self.suspect()) is None else [unit_warning(column)]
-        reason = f"repeats ({persons.persons:,} values in {persons.rows:,} rows)" if persons.rows else "is the group"
-        notes = [
-            f"{persons.name} {reason}, so it is the privacy unit: "
-            "epsilon covers all rows of a person. If it doesn't identify persons, change `unit` in [privacy]."
-        ]
-        if persons.missing:
-            notes.append(f"{persons.name} is empty in {counted(persons.missing, 'row')}. Fill in or remove those rows.")
+    def findings(self, *, is_private: bool = False) -> list[str]:
+        """What the proposer must know, or accept, before the file is written. Raises `JobDraftError`."""
+        plan = self.plan(is_private=is_private)
+        notes = [*self.notes, *plan.notes]
+        if not is_private:
+            return [*notes, TREES_SUGGESTION] if self.suits_trees else notes
+        notes += unit_notes(self.persons, self.suspect)
+        if self.rows is not None:
+            notes += disclosure_findings([self.label, *plan.inputs])
         return notes
 
     @property
@@ -238,15 +239,15 @@ def draft_from_rows(
     targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
     # A forecast lags its other inputs, so they cannot give the label away.
     current = rows.names if series.horizon is None else series.known
-    inputs, warnings = with_leakage_warnings(inputs, targets, table, set(current) - {series.group, series.time})
+    inputs, leak_notes = without_leaks(inputs, targets, table, set(current) - {series.group, series.time})
     notes = (
         *_relevant_notes(rows.notes, [*inputs, predicted]),
         *code_notes([*target_codes, *(code for column in inputs if column.is_taken for code in codes[column.name])]),
         *label_notes,
-        *(f"column {column.name} is {column.remarks[0]}" for column in inputs if column.checkbox),
+        *(_checkbox_note(column) for column in inputs if column.checkbox),
         *_case_notes([predicted, *inputs]),
         *date_notes,
-        *warnings,
+        *leak_notes,
     )
     kept = drafter.inputs(within_column_limit(inputs))
     if not family.supports(Feature.TRANSFORM):
@@ -322,7 +323,8 @@ def _labelled(
     if not kept.any():
         cause = f"; {describe_codes(codes)}" if codes else ""
         raise JobDraftError(f"cannot use {subject} as the label: all values are missing{cause}")
-    note = f"training will exclude {len(kept) - kept.sum():,} of {len(kept):,} rows, in which {subject} is missing"
+    template = "training will exclude {count:,} of {total:,} rows, in which {label} is missing"
+    note = Message.finding("draft-unlabelled", template, count=len(kept) - kept.sum(), total=len(kept), label=subject)
     return *select_rows(table, numbers, kept), [] if kept.all() else [note]
 
 
@@ -391,9 +393,17 @@ def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str
     )
 
 
+def _checkbox_note(column: Input) -> str:
+    return Message.finding("draft-checkbox", "column {column} is {how}", column=column.name, how=column.remarks[0])
+
+
 def _case_notes(columns: Sequence[Input]) -> list[str]:
     taken = [column for column in columns if column.is_taken]
-    return [f"column {one.name}: {remark}" for one in taken for remark in case_remarks((*one.categories, *one.rare))]
+    return [
+        Message.finding("draft-spellings", "column {column}: {remark}", column=one.name, remark=remark)
+        for one in taken
+        for remark in case_remarks((*one.categories, *one.rare))
+    ]
 
 
 def _column_named(where: str, label: str, names: Sequence[str]) -> str:

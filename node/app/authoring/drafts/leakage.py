@@ -3,12 +3,13 @@
 A follow-up time gives a binary outcome away without determining it, because the event ends the follow-up. Honest
 predictors can be just as strong, so it is recognized by its name or by its distribution.
 
-Such a column stays in the draft with a warning, because only the proposer knows when its values become available.
+A draft excludes such a column, and the proposer can uncomment it. Strength alone never excludes a measurement: it must
+be a function of the label, or the label a threshold of it. A doubtful column stays, with a remark.
 """
 
 import re
 from collections.abc import Collection, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import numpy as np
@@ -16,6 +17,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.app.authoring.drafts.columns import ROWS_PER_CATEGORY_MIN, Input
+from node.app.text.member_lists import some_of
+from node.base.messages import Message
 from node.learning.metrics.formulas import evaluate
 from node.tables import as_text, plain, typed
 
@@ -26,6 +29,12 @@ ROWS_MAX: Final = 20_000
 EXCEPTIONS_MIN: Final = 10
 """The fewest rows outside the largest class. Fewer could match a column by chance."""
 ASSOCIATION_MIN: Final = 0.98
+FUNCTION_CORRELATION_MIN: Final = 0.9995
+"""A logarithm or another unit reaches this despite rounding. A fish's length and weight have about 0.99."""
+ROUNDED_ASSOCIATION_MIN: Final = 0.9
+"""After rounding, both classes can have the threshold's own value."""
+BORDER_ROWS: Final = 5
+"""Without a gap, so many rows on each side of a threshold lie within one standard deviation."""
 DISTINCT_TIMES_MIN: Final = 20
 """A column with fewer values is more likely a grade or a count."""
 NAMED_AUC_MIN: Final = 0.7
@@ -37,29 +46,54 @@ UNNAMED_END_MAX: Final = 1.5
 """The late class's last decile, in the same unit. The end of a study limits its follow-up."""
 
 _DURATION: Final = re.compile(r"time|days|weeks|months|duration|follow|surv", re.IGNORECASE)
+_FOLLOW_UP: Final = re.compile(r"follow|surv|futime|^time$", re.IGNORECASE)
 _HISTORY: Final = re.compile(r"since|before|prior|times", re.IGNORECASE)
 
 _Array = np.ndarray[Any, Any]
 
 
-def with_leakage_warnings(
+@dataclass(frozen=True, slots=True)
+class _Leak:
+    reason: str
+    is_certain: bool
+
+
+def without_leaks(
     inputs: Sequence[Input], targets: Sequence[Input], table: Any, names: Collection[str]
 ) -> tuple[list[Input], list[str]]:
-    """Return the inputs, with a remark on each that gives away one of `targets`, and a note for each remark.
+    """Exclude the inputs that restate one of `targets`, and remark on those that may. Also returns at most one note.
 
     Only the inputs in `names` are examined.
     """
     if table.num_rows > ROWS_MAX:
         table = table.take(np.random.default_rng(0).choice(table.num_rows, ROWS_MAX, replace=False))
     outcomes = [(target, values_of(target, table)) for target in targets]
-    checked, notes = [], []
+    leaks = {}
     for column in inputs:
-        values = values_of(column, table) if column.is_taken and column.name in names else None
-        reasons = [] if values is None else [_why_leaks(column, values, one, outcome) for one, outcome in outcomes]
-        remarks = [f"{LEAKAGE}: {reason}" for reason in reasons if reason][:1]
-        notes += [f"column {column.name}: {one}. Remove it unless it is known at prediction time" for one in remarks]
-        checked.append(replace(column, remarks=(*column.remarks, *remarks)))
-    return checked, notes
+        if column.is_taken and column.name in names and (leak := _worst_leak(column, table, outcomes)):
+            leaks[column.name] = leak
+    excluded = [name for name, leak in leaks.items() if leak.is_certain]
+    if len(excluded) == sum(column.is_taken for column in inputs):
+        # A job needs an input, and the table's owner has chosen these alone.
+        excluded = []
+    checked = [_marked(column, leaks.get(column.name), is_excluded=column.name in excluded) for column in inputs]
+    if not excluded:
+        return checked, []
+    note = Message.finding(
+        "label-restated",
+        "left out {columns}, which would give {label} away. Uncomment any that you will know when you predict",
+        columns=some_of(excluded),
+        label=targets[0].name,
+    )
+    return checked, [note]
+
+
+def _marked(column: Input, leak: _Leak | None, *, is_excluded: bool) -> Input:
+    if leak is None:
+        return column
+    if is_excluded:
+        return replace(column, why_not=f"target leakage: {leak.reason}")
+    return replace(column, remarks=(*column.remarks, f"{LEAKAGE}: {leak.reason}"))
 
 
 def values_of(column: Input, table: Any) -> _Array:
@@ -70,20 +104,44 @@ def values_of(column: Input, table: Any) -> _Array:
 
 
 def may_leak(column: Input) -> bool:
-    """Whether `with_leakage_warnings` has warned of this input."""
+    """Whether `without_leaks` has kept this input with a remark."""
     return any(remark.startswith(LEAKAGE) for remark in column.remarks)
 
 
-def _why_leaks(column: Input, values: _Array, target: Input, outcome: _Array) -> str:
+def _worst_leak(column: Input, table: Any, outcomes: Sequence[tuple[Input, _Array]]) -> _Leak | None:
+    values = values_of(column, table)
     if len(values) < ROWS_MIN:
-        return ""
-    if _determines(column, values, target, outcome):
-        return f"it almost determines {target.name}"
-    if column.kind != "numeric" or target.kind == "numeric":
-        return ""
-    if (auc := _follow_up_auc(column.name, values, outcome)) is None:
-        return ""
-    return f"it looks like a follow-up time, and alone predicts {target.name} with AUC {auc:.2f}"
+        return None
+    leaks = filter(None, (_leak(column, values, target, outcome) for target, outcome in outcomes))
+    return max(leaks, key=lambda leak: leak.is_certain, default=None)
+
+
+def _leak(column: Input, values: _Array, target: Input, outcome: _Array) -> _Leak | None:
+    determines = f"it almost determines {target.name}"
+    if target.kind == "numeric":
+        correlation = rank_correlation(values, outcome) if column.kind == "numeric" else 0.0
+        if correlation < ASSOCIATION_MIN:
+            return None
+        return _Leak(determines, is_certain=correlation >= FUNCTION_CORRELATION_MIN)
+    # A date of death gives the outcome away by being present.
+    if _error_reduction(np.isnan(values), outcome) >= ASSOCIATION_MIN:
+        return _Leak(determines, is_certain=True)
+    if _error_reduction(values, outcome) >= ASSOCIATION_MIN:
+        # A measurement on a coarse scale can separate the classes too, but then has several values for each.
+        is_recoded = column.kind != "numeric" or len(np.unique(values)) <= len(np.unique(outcome)) + 1
+        return _Leak(determines, is_certain=is_recoded or _defines_by_threshold(values, outcome))
+    if column.kind != "numeric":
+        return None
+    if _defines_by_threshold(values, outcome):
+        return _Leak(f"a threshold of it determines {target.name}", is_certain=True)
+    if (auc := _follow_up_auc(column.name, values, outcome)) is not None:
+        # A customer's months of tenure look alike, but predict less, and are known in advance.
+        is_certain = auc >= UNNAMED_AUC_MIN or _FOLLOW_UP.search(column.name) is not None
+        reason = f"it looks like a follow-up time, and alone predicts {target.name} with AUC {auc:.2f}"
+        return _Leak(reason, is_certain)
+    if _error_reduction(_best_split(values, outcome), outcome) >= ASSOCIATION_MIN:
+        return _Leak(determines, is_certain=False)
+    return None
 
 
 def _follow_up_auc(name: str, values: _Array, outcome: _Array) -> float | None:
@@ -115,14 +173,21 @@ def _follow_up_auc(name: str, values: _Array, outcome: _Array) -> float | None:
     return auc if is_follow_up else None
 
 
-def _determines(column: Input, values: _Array, target: Input, outcome: _Array) -> bool:
-    if target.kind == "numeric":
-        return column.kind == "numeric" and rank_correlation(values, outcome) >= ASSOCIATION_MIN
-    # A date of death gives the outcome away by being present.
-    groupings = [values, np.isnan(values)]
-    if column.kind == "numeric":
-        groupings.append(_best_split(values, outcome))
-    return max(_error_reduction(groups, outcome) for groups in groupings) >= ASSOCIATION_MIN
+def _defines_by_threshold(values: _Array, outcome: _Array) -> bool:
+    """Whether two classes meet at one value. An honest predictor's classes overlap, or else have a gap between them."""
+    is_complete = np.isfinite(values) & ~np.isnan(outcome)
+    values, labels = values[is_complete], outcome[is_complete]
+    classes, counts = np.unique(labels, return_counts=True)
+    if len(classes) != 2 or counts.min() < EXCEPTIONS_MIN:
+        return False
+    low, high = sorted((np.sort(values[labels == one]) for one in classes), key=np.mean)
+    if low[-1] > high[0] or _error_reduction(_best_split(values, labels), labels) < ROUNDED_ASSOCIATION_MIN:
+        return False
+    if low[0] == low[-1] or high[0] == high[-1]:
+        # Only one class has an amount, such as the cost of a claim.
+        return bool(low[-1] < high[0])
+    width = high[BORDER_ROWS - 1] - low[-BORDER_ROWS]
+    return bool(width <= min(low.std(), high.std()))
 
 
 def _best_split(values: _Array, classes: _Array) -> _Array:

@@ -1,10 +1,10 @@
 """The `pooled_metrics` line of a drafted job file."""
 
-import json
 from collections.abc import Sequence
 
 from node.base.ml.metrics import C_INDEX
 from node.base.ml.pooling import POOLED_METRICS_MAX
+from node.base.toml_text import setting
 from node.ledger.contracts.training import POOLING_SINCE
 
 
@@ -16,8 +16,8 @@ def pooled_lines(names: Sequence[str], protocol: int | None) -> list[str]:
     """
     if not names or (protocol is not None and protocol < POOLING_SINCE):
         return []
-    listed = json.dumps(list(names)[: POOLED_METRICS_MAX - 1])
-    return [f"pooled_metrics = {listed}    # in a secure job, members see only the weighted means"]
+    listed = list(names)[: POOLED_METRICS_MAX - 1]
+    return [setting("pooled_metrics", listed, "in a secure job, members see only the weighted means")]
 
 
 def table_lines(label_kind: str, event: str | None, protocol: int | None) -> str:

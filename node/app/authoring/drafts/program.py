@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shutil
-import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -18,6 +17,7 @@ from node.base.errors import ExplainedError
 from node.base.output_links import require_no_output_link
 from node.base.sandbox.bundle import PATH_PATTERN, SINGLE_FILE, conflicting_path, files_in, pack
 from node.base.sandbox.extra_files import digest_of, is_code
+from node.base.toml_text import setting
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.models import EXTRA_FILES_MAX
 
@@ -67,12 +67,14 @@ class DraftFiles:
 
     def model_table(self, **config: Any) -> str:
         """`[recipe.model]` for the job file. `config` is added to the program's settings."""
-        settings = {INITIAL_ARRAYS: self.arrays.name, **config}
-        return (
-            f'[recipe.model]\nkind = "program"\nfile = {to_toml(self.program.name)}\n'
-            f"files = {to_toml([self.arrays.name, *self.extra])}\nshare_files = true\n"
-            f"config = {{ {', '.join(f'{key} = {to_toml(value)}' for key, value in settings.items())} }}\n"
-        )
+        table = {
+            "kind": "program",
+            "file": self.program.name,
+            "files": [self.arrays.name, *self.extra],
+            "share_files": True,
+            "config": {INITIAL_ARRAYS: self.arrays.name, **config},
+        }
+        return "[recipe.model]\n" + "".join(f"{setting(key, value)}\n" for key, value in table.items())
 
     def write(self, job_text: str, sources: Mapping[str, str], arrays: Path, origins: Iterable[Path] = ()) -> None:
         """Write the draft, with a copy of the file `arrays`. Raises `ExplainedError`, `OSError`.
@@ -145,16 +147,6 @@ def require_replaceable(out: Path, *, force: bool) -> None:
             if file.read(len(HEADER)) == HEADER.encode():
                 return
     raise DraftFilesError(f"{out} is not a draft, so --force does not replace it; choose another file with --out")
-
-
-def comment(text: str, indent: str = "") -> list[str]:
-    """The lines of a wrapped comment for a job file."""
-    return textwrap.wrap(text, 118, initial_indent=f"# {indent}", subsequent_indent="# " + " " * len(indent))
-
-
-def to_toml(value: Any) -> str:
-    """A string, a finite number, a boolean or a list of them."""
-    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
 def _overwrite_error(paths: Sequence[Path]) -> DraftFilesError:

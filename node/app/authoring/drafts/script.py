@@ -12,7 +12,7 @@ from typing import Final
 import safetensors.numpy
 
 from node.app.authoring.drafts.pooled import pooled_lines
-from node.app.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
+from node.app.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles
 from node.app.authoring.drafts.script_arguments import portable_arguments
 from node.app.authoring.drafts.script_classes import listed_classes, output_classes, private_class_findings
 from node.app.authoring.drafts.script_notes import file_notes, listed, model_notes, size_notes
@@ -35,6 +35,7 @@ from node.base.sandbox.dataset_cache import cache_variables
 from node.base.sandbox.environments import Environment, Interpreter
 from node.base.sandbox.pins import PINS_FILE, version_warnings
 from node.base.sandbox.requirements import OWN_PACKAGES, Packages
+from node.base.toml_text import comment, to_toml
 from node.learning.adapter.results import numbers_in
 from node.learning.script import torchrun
 from node.learning.script.environment import (

@@ -12,8 +12,8 @@ from typing import Final
 
 import safetensors.numpy
 
-from node.app.authoring.drafts.program import to_toml
 from node.base.messages import Message
+from node.base.toml_text import to_toml
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import Layout
 from node.learning.script.plan import Plan, sums_in

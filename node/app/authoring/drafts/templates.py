@@ -1,4 +1,4 @@
-"""The fixed text of a drafted job file."""
+"""The fixed text of a drafted job file. Fill in its fields with `node.base.toml_text`."""
 
 HEAD = """\
 # Drafted from {source}. Review every line before you propose the job.
@@ -24,7 +24,12 @@ seed = 0
 
 OPTIONS = "# To check or approve it with the same file, add: {options}\n"
 
-HELD_OUT = "held_out = {setting}    # each member holds out {part} to evaluate each round's model"
+HELD_OUT = "each member holds out {part} to evaluate each round's model"
+COLUMN_COMMENTS = {
+    "open": "participants add their own categories, and share the names with each other",
+    "checkbox": "remove it if an empty cell means unknown",
+    "transform": "the values are heavily skewed",
+}
 HISTORY = """\
 [recipe.history]    # each member computes these features from its own rows; see docs/time-series.md
 step = {step}    # the usual time between two rows of a series
@@ -123,8 +128,9 @@ delta = 1e-{digits}    # keep it well below 1 / persons
 max_grad_norm = 2.0    # each person's mean gradient is clipped to this norm
 """
 PUBLIC_KNOWLEDGE = (
-    "The ranges, categories and missing-value codes are published without noise, so they must be public knowledge. "
-    "Replace any that come from your rows. List every participant's categories: a private job cannot add any."
+    "The ranges, categories and missing-value codes are published without noise, so they must be public knowledge.\n"
+    "# Replace any that come from your rows.\n"
+    "# List every participant's categories: a private job cannot add any."
 )
 PRIVATE_LOGISTIC = """\
 [recipe.model]
@@ -155,7 +161,3 @@ colsample_bytree = {colsample_bytree}    # the share of the features that each t
 SHARED_PLACES = "version = 2    # members share the 255 places for a column's categories, from protocol version 4 on\n"
 POSITIVE_WEIGHT = "# scale_pos_weight = 5    # the weight of positive rows\n"
 CLASS_WEIGHTS = "# class_weights = {{ {name} = 5 }}    # other classes have weight 1\n"
-TREES_SUGGESTION = (
-    "On a table of this size, gradient-boosted trees are often more accurate. To draft them, add --model trees. Their "
-    "histograms reveal more about your rows than this job's updates do; see docs/tabular.md#know-what-trees-reveal."
-)

@@ -7,7 +7,7 @@ from typing import Final
 from node.app.authoring.drafts import templates
 from node.app.authoring.drafts.columns import Input
 from node.app.authoring.drafts.settings import Settings
-from node.app.authoring.files.schemafile import quoted
+from node.base.toml_text import one_line, to_toml
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.trees import Trees
 from node.learning.trees.layout import CATEGORIES_MAX
@@ -27,7 +27,7 @@ def tree_settings(label: Input, inputs: Sequence[Input]) -> Settings:
     if label.kind == "boolean":
         weights = templates.POSITIVE_WEIGHT
     elif label.kind == "categorical":
-        weights = templates.CLASS_WEIGHTS.format(name=quoted((*label.categories, *label.rare)[-1]))
+        weights = templates.CLASS_WEIGHTS.format(name=one_line(to_toml((*label.categories, *label.rare)[-1])))
     sections = templates.TREES.format_map(defaults.model_dump()) + weights
     # Without such a column, both versions grow the same trees, and the first needs no newer protocol.
     if any(column.open or len(column.categories) > CATEGORIES_MAX for column in inputs):

@@ -8,7 +8,6 @@ from typing import Annotated, Any, Final, Self
 
 from pydantic import (
     BeforeValidator,
-    ConfigDict,
     Field,
     SkipValidation,
     ValidationError,
@@ -22,7 +21,7 @@ from node.app.authoring.files import protection_tables as tables
 from node.app.authoring.files.about_table import AboutTable, KeepUntil
 from node.app.authoring.files.draft_origins import stale_warning
 from node.app.authoring.files.field_errors import explain_fields
-from node.app.authoring.files.forecast_job import without_steps
+from node.app.authoring.files.forecast_job import series_for_protocol
 from node.app.authoring.files.job_forms import advice_for_unknown, form_of
 from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.job_toml import read_toml
@@ -30,7 +29,7 @@ from node.app.authoring.files.pooled_metrics import resolve_pooling
 from node.app.authoring.files.program_table import ProgramTable
 from node.app.authoring.files.script_features import require_selection_metric
 from node.base.config_files import parse_json, read_config
-from node.base.errors import describe_errors
+from node.base.errors import LISTED_ERRORS_MAX, describe_errors
 from node.base.file_limits import OversizedError
 from node.base.limits import MAX_UPDATE_DEFAULT
 from node.base.messages import Message
@@ -81,11 +80,8 @@ def _require_org(name: object) -> object:
 class JobFile(StrictModel):
     """A training job, in TOML if the file's name ends in `.toml`, and otherwise in JSON.
 
-    `lepton job new` drafts one; for an example, see docs/privacy.md#propose-and-review. Unknown fields are errors. At
-    the top level, they are ignored with a warning, unless they resemble a setting of `[aggregation]` or `[privacy]`.
+    `lepton job new` drafts one; for an example, see docs/privacy.md#propose-and-review. Unknown fields are errors.
     """
-
-    model_config = ConfigDict(extra="ignore")
 
     name: str = Field(min_length=1, max_length=NAME_CHARACTERS_MAX)
     """The name that members see when they are asked to approve the job."""
@@ -200,15 +196,15 @@ class JobFile(StrictModel):
         """Read and validate a job file, except for its recipe. Raises `JobFileError`.
 
         `job` replaces the file's contents. `overrides` replace single fields, unless they are None or an empty list.
-        `warn` is called for each field that is unknown or has no effect.
+        `warn` is called for each field that has no effect.
         """
         assert overrides.keys() <= cls.model_fields.keys(), "only fields can be overridden"
         with _blaming(file):
             job = read_job_file(file) if job is None else _normalized(job)
         warn = warn or (lambda _warning: None)
-        for name in sorted(job.keys() - cls.model_fields.keys()):
-            advice = advice_for_unknown(name, job.get("recipe"), cls.model_fields)
-            warn(f"{file}: ignoring unknown field `{name}`; {advice}")
+        if unknown := sorted(job.keys() - cls.model_fields.keys())[:LISTED_ERRORS_MAX]:
+            faults = [f"`{name}` ({advice_for_unknown(name, job.get('recipe'), cls.model_fields)})" for name in unknown]
+            raise JobFileError(f"{file}: unknown field {', '.join(faults)}")
         given = {name: value for name, value in overrides.items() if value not in (None, (), [])}
         try:
             parsed = cls.model_validate({**job, **given})
@@ -281,7 +277,7 @@ class JobFile(StrictModel):
     def proposal(self, file: Path, count: int, protocol: int) -> JobProposal:
         """The proposal to a network of `count` members. Raises `JobFileError`, `LearnerError`."""
         recipe, notes = form_of(self.family).for_protocol(self.recipe, protocol)
-        recipe, step_notes = without_steps(recipe, protocol, is_private=self.privacy is not None)
+        recipe, step_notes = series_for_protocol(recipe, protocol, is_private=self.privacy is not None)
         notes += step_notes
         terms = self.model_copy(update={"recipe": recipe}).terms(file, count)
         count = len(terms.participants) or count

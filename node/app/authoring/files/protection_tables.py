@@ -1,6 +1,6 @@
 """The `[aggregation]` and `[privacy]` tables of a job file.
 
-A setting that is ignored would silently remove a protection, so anything that resembles one must be in its place.
+A key that resembles one of their settings, but is elsewhere, gets an error that names the right table.
 """
 
 import math
@@ -249,6 +249,9 @@ def check_placement(job: Mapping[str, Any], known: Container[str]) -> None:
                 f"`{path}` looks like a mistyped or misplaced setting, and would leave the job unprotected; "
                 f"such settings belong in the top-level [{table}] table"
             )
+    for name, file in members.items() if isinstance(members, dict) else ():
+        if not isinstance(file, str):
+            raise ValueError(f"`members.{name}` must be a file's name; if it is a setting, move it above [members]")
 
 
 def reject_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -1,11 +1,10 @@
 """Reads schema files (TOML), and drafts them from the columns of a table."""
 
-import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -14,6 +13,7 @@ from node.base.config_files import parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import OversizedError
 from node.base.spellings import fold, is_yes_and_no
+from node.base.toml_text import comment_line, one_line, setting, to_toml
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.schemas import TEXT_CHARACTERS_MAX, TYPES, Register, SchemaColumn
 
@@ -112,7 +112,7 @@ def read_schema_file(path: Path, check_names: Callable[[Mapping[str, Sequence[st
 
 def draft_text(source: str, columns: "Sequence[DraftColumn]", name: str) -> str:
     """The text of a schema file for these columns, which the operator then edits."""
-    head = _HEAD.format(source=source, types=", ".join(TYPES), name=quoted(name))
+    head = _HEAD.format(source=one_line(source), types=", ".join(TYPES), name=to_toml(name))
     return head + "".join(f"\n{_draft_column(column)}" for column in columns)
 
 
@@ -152,37 +152,29 @@ def _decimal(bound: Bound | None) -> str | None:
     return None if bound is None else str(bound)
 
 
-def _one_line(text: str) -> str:
+def _for_ledger(text: str) -> str:
     """The text in a form that the ledger accepts."""
     safe = "".join(character if is_text(character, 1) else " " for character in text)
     return " ".join(safe.split())[:TEXT_CHARACTERS_MAX]
 
 
 def _draft_column(column: "DraftColumn") -> str:
+    missing = f"{column.missing:,} of {column.values + column.missing:,} are missing" if column.missing else ""
     lines = [
         "[[column]]",
-        f"name = {quoted(column.name)}",
-        f"type = {quoted(column.type)}",
-        'unit = ""',
-        f"meaning = {quoted(_one_line(column.meaning))}",
-        "required = true",
-        f"nullable = {'true' if column.missing else 'false'}"
-        + (f"    # {column.missing:,} of {column.values + column.missing:,} are missing" if column.missing else ""),
+        setting("name", column.name),
+        setting("type", column.type),
+        setting("unit", ""),
+        setting("meaning", _for_ledger(column.meaning)),
+        setting("required", True),
+        setting("nullable", bool(column.missing), missing),
     ]
     if column.least is not None and not column.categories:
-        lines += [f"# observed range: {column.least} to {column.most}", "# least = 0", "# most = 0"]
+        lines += [comment_line(f"observed range: {column.least} to {column.most}"), "# least = 0", "# most = 0"]
     if column.categories:
         rare = rare_categories(column)
-        common = [category for category in column.categories if category not in rare]
-        lines.append(f"categories = [{', '.join(map(quoted, common))}]")
+        lines.append(setting("categories", [category for category in column.categories if category not in rare]))
         if rare:
-            lines.append(
-                f"# in fewer than {RARE_ROWS} rows; add those that are safe to publish: {', '.join(map(quoted, rare))}"
-            )
+            listed = ", ".join(map(to_toml, rare))
+            lines.append(comment_line(f"in fewer than {RARE_ROWS} rows; add those that are safe to publish: {listed}"))
     return "\n".join(lines) + "\n"
-
-
-def quoted(text: Any) -> str:
-    """Format a string or number as a TOML value."""
-    # TOML's strings are like JSON's, except that this character must be escaped.
-    return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -1,8 +1,6 @@
 """Reads and writes the TOML file in which a study is drafted: its terms and its plan."""
 
 import datetime
-import re
-import textwrap
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -24,12 +22,12 @@ from node.analytics.spec.plan import (
     encode_plan,
 )
 from node.app.authoring.files.about_table import AboutTable, KeepUntil
-from node.app.authoring.files.schemafile import quoted
 from node.app.text.timestamps import DAY_MS
 from node.base.config_files import parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import OversizedError
 from node.base.messages import Message
+from node.base.toml_text import comment, setting, to_toml, toml_key
 from node.base.types import Digest, OrgId, is_org_id
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.studies.types import ANALYSTS_MAX, NAME_CHARACTERS_MAX, OWNERS_MAX, QUOTA_MAX, StudyTerms
@@ -263,14 +261,14 @@ def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
         fields = declared_fields(study.plan, name) if column.expression else column.model_dump(exclude_defaults=True)
         if draft and name in draft.unfilled:
             fields[draft.unfilled[name]] = FILL_IN
-        comment = _comment(draft.comments[name]) if draft and name in draft.comments else []
+        remarks = _comment(draft.comments[name]) if draft and name in draft.comments else []
         lines = [_column_line(key, value) for key, value in fields.items()]
-        blocks.append("\n".join([f"[columns.{_key(name)}]", *comment, *lines]))
+        blocks.append("\n".join([f"[columns.{toml_key(name)}]", *remarks, *lines]))
     if draft and draft.left_out:
         lines = [line for name, why in draft.left_out.items() for line in _comment(f"Left out {name!r}: {why}")]
         blocks.append("\n".join(lines))
-    cohorts = [f"{_key(name)} = {_cohort_text(cohort)}" for name, cohort in study.plan.cohorts.items()]
-    about = [f"{key} = {quoted(text)}" for key, text in study.about.model_dump(exclude_defaults=True).items()]
+    cohorts = [f"{toml_key(name)} = {_cohort_text(cohort)}" for name, cohort in study.plan.cohorts.items()]
+    about = [setting(key, text) for key, text in study.about.model_dump(exclude_defaults=True).items()]
     blocks.append("\n".join(["[about]", *about]) if about else _ABOUT)
     heading = _COHORT_HEADINGS[study.plan.disclosure]
     return "\n\n".join([*blocks, "\n".join([heading, *cohorts])]) + "\n"
@@ -386,14 +384,8 @@ def _value(value: object) -> str:
         if len(line := ", ".join(items)) <= _LINE_CHARACTERS_MAX:
             return f"[{line}]"
         return "[\n" + "".join(f"  {item},\n" for item in items) + "]"
-    if isinstance(value, datetime.date):
-        return value.isoformat()
-    return quoted(value).removesuffix(".0")
-
-
-def _key(name: str) -> str:
-    return name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else quoted(name)
+    return to_toml(value).removesuffix(".0")
 
 
 def _comment(text: str) -> list[str]:
-    return [f"# {line}" for line in textwrap.wrap(text, _LINE_CHARACTERS_MAX)]
+    return comment(text, width=_LINE_CHARACTERS_MAX + len("# "))

@@ -4,6 +4,8 @@ import re
 from collections.abc import Mapping
 from importlib import resources
 
+from node.base.toml_text import setting
+
 TEMPLATES: Mapping[str, str] = {
     "by-requester": "named organisations",
     "purpose-limits": "any member, for named purposes and operations",
@@ -18,7 +20,7 @@ def template_text(template: str, *, name: str | None = None, data: str | None = 
     """The text of a template from `TEMPLATES`, with `name` and `data` filled in if given."""
     text = resources.files(__package__).joinpath(f"{template}.toml").read_text("utf-8")
     if name is not None:
-        text = re.sub(r'(?m)^name = ".*"$', f'name = "{name}"', text, count=1)
+        text = re.sub(r'(?m)^name = ".*"$', lambda _: setting("name", name), text, count=1)
     if data is not None:
-        text = re.sub(r"(?m)^data = \[.*\]", f'data = ["{data}"]', text, count=1)
+        text = re.sub(r"(?m)^data = \[.*\]", lambda _: setting("data", [data]), text, count=1)
     return text
