@@ -17,7 +17,6 @@ from node.api.data_results import (
     Removed,
     Verified,
 )
-from node.api.datasets.addition import DoesNotFit as DoesNotFit
 from node.api.datasets.addition import add_file, add_snapshot
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.lineage import read_lineage, stored_version
@@ -34,6 +33,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.tables import Checked, check
+from node.api.tables import DoesNotFit as DoesNotFit
 from node.app.consent.datasets.intermediates import intermediates
 from node.app.folder.settings import Folder
 from node.base.messages import Message

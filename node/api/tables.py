@@ -31,6 +31,14 @@ class Checked:
     fit: "Fit"
 
 
+class DoesNotFit(InvalidArgument):
+    """A table was not added because it doesn't match its schema. `checked` has the details."""
+
+    def __init__(self, path: Path | str, checked: Checked, advice: str = "fix it with: lepton data convert") -> None:
+        super().__init__(f"{path} does not match {checked.schema}, so nothing was added; {advice}")
+        self.checked = checked
+
+
 async def check(
     session: Session,
     table: "Path | str | TableSource",

@@ -32,7 +32,7 @@ def write(path, rows):
 
 
 def refused():
-    return pytest.raises(ExplainedError, match="--accept-header")
+    return pytest.raises(ExplainedError, match="--accept header-resembles-rows")
 
 
 async def published(member):
@@ -40,7 +40,7 @@ async def published(member):
     return {one["name"]: [column["name"] for column in one["columns"]] for one in data_sets}
 
 
-async def test_extract_without_header_is_refused_and_new_names_only_warn(tmp_path):
+async def test_extract_without_header_or_with_new_names_stops(tmp_path):
     said, path = [], tmp_path / "rows.csv"
     async with Cluster(1, network="memory") as cluster, owner(cluster["m1"], say=said.append) as member:
         add = partial(member.data.add, name="rows", **DESCRIPTION)
@@ -52,9 +52,13 @@ async def test_extract_without_header_is_refused_and_new_names_only_warn(tmp_pat
 
         assert await published(member) == {"rows": HEADER}
         assert (await member.data.show("rows"))["versions"] == [1]
-        for names, warns in ((["who", *HEADER[1:]], False), (["patient", "birth", "kg", "test"], True)):
-            await add(write(path, [names, *ROWS]))
-            assert any(has_code(note, "column-names-new") for note in said) is warns
+        await add(write(path, [["who", *HEADER[1:]], *ROWS]))
+        write(path, [["patient", "birth", "kg", "test"], *ROWS])
+        with pytest.raises(ExplainedError, match="--accept column-names-new"):
+            await add(path)
+        assert (await member.data.show("rows"))["versions"] == [1, 2]
+        await add(path, accept=["column-names-new"])
+        assert any(has_code(note, "column-names-new") for note in said)
 
 
 @pytest.mark.parametrize("rows", [ROWS, [[7, 3, 5], *([n, n % 4, n % 6] for n in range(9))]], ids=["mixed", "numbers"])
@@ -69,6 +73,8 @@ async def test_accepted_names_pass_again_only_in_their_data_set(tmp_path, rows):
         with refused():
             await member.data.add(path, "other", **DESCRIPTION)
         assert await published(member) == {"rows": names}
+        await member.data.add(path, "other", accept=["header-resembles-rows"], **DESCRIPTION)
+        assert await published(member) == {"rows": names, "other": names}
 
 
 async def test_queries_refreshes_and_joins_check_their_names(tmp_path):
@@ -98,7 +104,7 @@ async def test_queries_refreshes_and_joins_check_their_names(tmp_path):
             with refused():
                 await publish()
             assert await published(member) == before
-            await publish(accept_header=True)
+            await publish(accept_header=True, accept=["column-names-new"])
             assert await published(member) != before
 
 
@@ -115,7 +121,7 @@ async def test_commands_and_dashboard_need_the_separate_option(tmp_path, monkeyp
             words = list(map(str, ("--dir", m1.folder.root, *command)))
             stopped = await asyncio.to_thread(CliRunner().invoke, lepton, words)
             accepted = await asyncio.to_thread(CliRunner().invoke, lepton, [*words, "--accept-header"])
-            assert "--accept-header" in str(stopped.exception)
+            assert "--accept header-resembles-rows" in str(stopped.exception)
             assert accepted.exit_code == 0, accepted.exception
 
         fields = {"path@": await upload(browser, path.name, path.read_bytes()), "name": "uploaded", **DESCRIPTION}

@@ -249,7 +249,10 @@ async def test_added_export_is_named_when_added_and_when_its_original_is_removed
         await sealed_grant(cluster, "cohort")
         await fetched(cluster["m2"], "m1/cohort")
         async with owner(cluster["m2"], say=notes.append) as member:
-            await member.data.add(export, "fetched", label="copy", purpose="tests")
+            with pytest.raises(ExplainedError, match="--accept copy-loses-limits"):
+                await member.data.add(export, "fetched", label="copy", purpose="tests")
+            assert not held_vault(cluster["m2"]).records.numbers("fetched")
+            await member.data.add(export, "fetched", label="copy", purpose="tests", accept=["copy-loses-limits"])
             await member.data.remove("m1/cohort")
 
     assert fields(notes, "derived-version-remains", "name", "data") == [("fetched", "m1/cohort")]

@@ -71,7 +71,7 @@ async def test_rebuild_updates_chains_in_order_and_only_when_asked(add):
         await add(member, "visits", VISITS + FIRST_PERSON)
         await member.data.exclude("persons", column="id", ids=[3])
 
-        assert named(notes, "join-outdated", "name") == ["cohort", "analysed"]
+        assert named(notes, "rebuild-needed", "names") == ["cohort, analysed"]
         assert ids_in(m1, "analysed") == {4, 5, 6, 7, 8}
         rebuilt = await member.data.rebuild(["analysed"])
         assert [(name, result.rows) for name, result in rebuilt.items()] == [("cohort", 18), ("analysed", 6)]
@@ -224,7 +224,7 @@ async def test_study_on_a_join_is_reviewed_audited_and_refreshed_by_its_sources(
         await member.data.rebuild()
         await add(member, "visits", VISITS + FIRST_PERSON + UNKNOWN_PERSON, "care")
         notes.clear()
-        refresh = (await member.studies.refresh()).id
+        refresh = (await member.studies.refresh(accept=["join-outdated"])).id
 
         assert named(notes, "join-outdated", "name") == ["cohort"]
         assert "lepton data rebuild cohort" in await deferred_because(net, member, refresh)

@@ -164,7 +164,9 @@ async def test_opt_outs_reach_linked_data_sets_and_their_joins(tmp_path, monkeyp
         assert (await deduplicate(m1, target_of(m1, "none"), range(31))).version is None
         scores = "linkage_key,score\n" + "".join(f"k{key.hex()},1\n" for key in set(keys_of(SHARED)))
         await add_rows(cluster, "m1/scores", scores, tmp_path)
-        await member.data.join("matched", "scores", on="linkage_key", name="joined")
+        with pytest.raises(ExplainedError, match="--accept linkage-join-unpadded"):
+            await member.data.join("matched", "scores", on="linkage_key", name="joined")
+        await member.data.join("matched", "scores", on="linkage_key", name="joined", accept=["linkage-join-unpadded"])
         assert sum("joined has rows that a linkage selected, and is not padded" in note for note in notes) == 1
 
         by_id = await member.data.exclude("customers", column="nid", ids=["p052", "P050"])

@@ -14,6 +14,7 @@ from node.app.consent.entries.quotas import merged_quotas
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.users import Users
 from node.base.codec import decode
+from node.base.errors import ExplainedError
 from node.base.messages import has_code
 from node.core.permits import Kind, Name, Stop
 from node.core.permits.journal import quota_account
@@ -352,11 +353,15 @@ async def test_an_owner_is_told_what_a_new_extract_or_a_budget_would_lose(tmp_pa
         for age, schema in ((50, "m1/codebook"), (60, None)):
             file.write_text(f"age\n{age}\n")
             await m1.data.add(file, "ages", label="Ages", purpose="tests", schema=schema)
+        file.write_text("age\nold\n")
+        with pytest.raises(ExplainedError, match=r"(?s)don't match m1/codebook/1.*--accept schema-dropped"):
+            await m1.data.add(file, "ages", label="Ages", purpose="tests")
+        await m1.data.add(file, "ages", label="Ages", purpose="tests", accept=["schema-dropped"])
 
         await m1.privacy.set_budget("rows", epsilon=4)
 
-        (warning,) = (note for note in said if has_code(note, "schema-dropped"))
-        assert "--schema m1/codebook/1" in warning
+        assert [note.fields["schema"] for note in said if has_code(note, "schema-kept")] == ["m1/codebook/1"]
+        assert (await m1.data.show("ages"))["versions"] == [1, 2, 3]
         assert study[:8] in dict(questions[-1].rows)["stops"]
 
 

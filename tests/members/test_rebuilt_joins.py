@@ -108,7 +108,7 @@ async def test_fetch_and_failed_rebuild_say_what_is_missing(tmp_path):
         ]
 
 
-async def test_exports_of_an_outdated_chain_warn_and_are_recorded(tmp_path):
+async def test_exports_of_an_outdated_chain_need_an_acceptance_and_are_recorded(tmp_path):
     notes = []
     model, table = train(tmp_path, "binary")
     header, *lines = table.read_text().splitlines()
@@ -123,12 +123,15 @@ async def test_exports_of_an_outdated_chain_warn_and_are_recorded(tmp_path):
         await add_rows(cluster, "m1/cards", "person,card\np0,6\n", tmp_path)
         files = [tmp_path / name for name in ("p.npy", "p.csv", "f.parquet", "c.csv", "extracted")]
 
-        predictions = await member.models.predict(model, "outer")
+        with pytest.raises(ExplainedError, match="--accept join-outdated"):
+            await member.data.extract("outer", files[4])
+        accept = ["join-outdated"]
+        predictions = await member.models.predict(model, "outer", accept=accept)
         predictions.write("outer", files[0])
         predictions.write("outer", files[1])
-        await member.models.features(model, "outer", files[2])
-        await member.data.convert("outer", files[3])
-        await member.data.extract("outer", files[4])
+        await member.models.features(model, "outer", files[2], accept=accept)
+        await member.data.convert("outer", files[3], accept=accept)
+        await member.data.extract("outer", files[4], accept=accept)
 
         assert named(notes, "join-outdated", "name") == ["outer"] * 4
         entries = [json.loads(line) for path in AuditTrail(m1.folder).files() for line in path.read_text().splitlines()]

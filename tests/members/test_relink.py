@@ -23,7 +23,7 @@ async def test_relink_resumes_and_waits_for_the_partner(tmp_path, monkeypatch):
         notices = []
         async with Member(net.cluster[BANK].folder.root, say=notices.append) as member:
             await warn_of_outdated(member._session, None)
-        assert [notice.code for notice in notices] == ["relinks-needed"], "one warning, because one command updates all"
+        assert [notice.code for notice in notices] == ["rebuild-needed"], "one warning, because one command updates all"
         with pytest.raises(InvalidArgument, match=r"cannot rebuild keys: .* rebuild --relink"):
             await bank.data.rebuild()
         assert len(await bank.linkages.list()) == 1
@@ -63,7 +63,8 @@ async def test_relink_resumes_and_waits_for_the_partner(tmp_path, monkeypatch):
         await net.cluster.until_height(net.cluster[INSURER].height)
         scene.notes.clear()
         assert await bank.data.rebuild() == {}
-        assert [note.fields["data"] for note in scene.notes if has_code(note, "copy-outdated")] == [MATCHED]
+        (notice,) = (note for note in scene.notes if has_code(note, "rebuild-needed"))
+        assert notice.fields["names"] == f"{MATCHED}, both, all"
         assert (await bank.data.lineage("all"))["is_outdated"]
         assert list(await bank.data.rebuild(relink=True)) == ["both", "all"]
         assert scene.joined() == {58: None, 59: 59, 60: None, 61: None}

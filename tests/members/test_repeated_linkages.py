@@ -39,7 +39,9 @@ async def test_repeated_linkage_adds_versions_that_keep_opt_outs(tmp_path, monke
         await link("text")
         assert keys("new-matched").keys() == {18, 20, 22}
         await add_rows(net.cluster, "bank/old", f"linkage_key,score\n{keys('new-matched')[18]},1\n", tmp_path)
-        await member.data.join("new", "new-matched", on="number", how="left", name="all")
+        await member.data.join(
+            "new", "new-matched", on="number", how="left", name="all", accept=["linkage-join-unpadded"]
+        )
 
         await member.sharing.authorize("new-matched", INSURER)
         assert (await link("loose"))["version"] == 2

@@ -124,7 +124,7 @@ def test_folders_that_only_resemble_a_tables_log_are_accepted(s3, tmp_path):
     assert (tmp_path / "copy" / "0.parquet").read_bytes() == b"PAR1"
 
 
-def test_credentials_that_cannot_list_the_folders_above_give_a_warning(s3, tmp_path):
+def test_credentials_that_cannot_list_the_folders_above_give_a_finding(s3, tmp_path):
     put(s3, "table/year=1/0.parquet")
     backend = s3._backend
 
@@ -137,7 +137,18 @@ def test_credentials_that_cannot_list_the_folders_above_give_a_warning(s3, tmp_p
     s3._backend = app
     (warning,) = RemoteSource("s3://bucket/table/year=1").download(tmp_path / "copy")
 
+    assert warning.code == "versioned-table-unchecked"
     assert "Could not check whether s3://bucket/table/year=1 is part of a Delta Lake" in warning
+
+
+def test_one_file_of_a_delta_table_gives_a_finding(s3, tmp_path):
+    for key in ("table/year=1/0.parquet", "table/_delta_log/0.json", "plain/0.parquet"):
+        put(s3, key)
+
+    (finding,) = RemoteSource("s3://bucket/table/year=1/0.parquet").download(tmp_path / "part")
+
+    assert finding.code == "versioned-table-part"
+    assert RemoteSource("s3://bucket/plain/0.parquet").download(tmp_path / "plain") == []
 
 
 def test_partition_of_a_delta_table_on_ftp_is_refused(ftp, tmp_path):

@@ -1,5 +1,7 @@
 """Workbooks in the vault, and in work that was approved before their totals and filters were read."""
 
+from contextlib import contextmanager
+
 import pytest
 from pyarrow import parquet
 
@@ -18,12 +20,20 @@ AS_BEFORE = ("layout=0.5",)
 WARNINGS = {"misread-as-approved", "hidden-rows-read"}
 
 
+@contextmanager
+def as_approved_earlier(monkeypatch):
+    """An earlier release stopped no approval for its findings."""
+    with monkeypatch.context() as patch:
+        patch.setattr("node.base.findings.acceptance._stops", lambda *_: False)
+        yield
+
+
 def codes(notes):
     return {Message(note).code for note in notes}
 
 
 @pytest.mark.tier("release")
-async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_path):
+async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_path, monkeypatch):
     rows = [[60 + row % 31, 20 + row % 47, row % 3 % 2] for row in range(200)]
     sheet = [["weight", "age", "ill"], *rows, [75, 43, 0]]
     layout = {"tables": [{"ref": "A1:C202", "totalsRowCount": 1}], "hidden": range(2, 52)}
@@ -35,7 +45,8 @@ async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_
         description = {"label": "Visits", "purpose": "tests"}
         await m2.data.add(path, "visits", read_as=["visible-rows"], **description)
         id_ = await network.propose(job_of(LOGISTIC))
-        await m1.jobs.approve(id_, path.name, read_as=AS_BEFORE)
+        with as_approved_earlier(monkeypatch):
+            await m1.jobs.approve(id_, path.name, read_as=AS_BEFORE)
         with pytest.raises(DaemonRefused, match="m2/visits is none, so all its rows would be read"):
             await m2.jobs.approve(id_, data_set="visits", read_as=["visible-rows"])
         await m2.jobs.approve(id_, data_set="visits")
@@ -56,13 +67,14 @@ async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_
             await m2.data.add(network.files["m2"], "other", read_as=["visible-rows"], **description)
 
 
-async def test_a_study_keeps_its_rows_and_only_their_owner_is_warned():
+async def test_a_study_keeps_its_rows_and_only_their_owner_is_warned(monkeypatch):
     async with study_cluster(1) as net:
         sheet = [list(PLAN["columns"]), *rows_of("m1")]
         layout = {"tables": [{"ref": "A1:D61", "totalsRowCount": 1}], "hidden": range(3, 9)}
         write_sheet(net.cluster["m1"].folder.root / "rows.xlsx", sheet, **layout)
         study = await net.propose()
-        await net.approve("m1", "rows.xlsx", read_as=AS_BEFORE)
+        with as_approved_earlier(monkeypatch):
+            await net.approve("m1", "rows.xlsx", read_as=AS_BEFORE)
 
         summary = await net.ended(await net.ask())
 

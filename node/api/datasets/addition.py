@@ -9,9 +9,8 @@ from node.api.datasets.column_names import check_header
 from node.api.datasets.registration import NewVersion, inherited_schema_note, opened_content, register_version
 from node.api.datasets.snapshots import Origin, as_stream, size_warning
 from node.api.datasets.stores import local_copy
-from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
-from node.api.tables import Checked, check
+from node.api.tables import DoesNotFit, check
 from node.app.authoring.files.checks.data import description_problems
 from node.app.folder.vaults import published_columns
 from node.base.findings.acceptance import require_accepted
@@ -25,14 +24,6 @@ if TYPE_CHECKING:
     from node.edge.databases.snapshot import Snapshot
 
 _EXAMPLES = 3
-
-
-class DoesNotFit(InvalidArgument):
-    """A table was not added because it doesn't match its schema. `checked` has the details."""
-
-    def __init__(self, path: Path | str, checked: Checked, advice: str = "fix it with: lepton data convert") -> None:
-        super().__init__(f"{path} does not match {checked.schema}, so nothing was added; {advice}")
-        self.checked = checked
 
 
 async def add_file(

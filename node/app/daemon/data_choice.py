@@ -92,8 +92,10 @@ class DataChooser:
         """See `with_row_choice`."""
         self.with_row_choice(data, tuple(read_as), is_new_private=False)
 
-    def outdated_notes(self, data: SelectedDataSet) -> list[str]:
-        """The finding that stops a new approval with a join or a copy that is out of date."""
+    def outdated_notes(self, data: SelectedDataSet, *, is_approved: bool) -> list[str]:
+        """The finding for a join or a copy that is out of date. A version that `is_approved` already may be kept."""
+        if is_approved:
+            return []
         stale = stale_copies(self._folder, self._org, self._state)
         return Derivations(self._folder, self._org, lineage_of(self._folder), stale).findings(data.data)
 

@@ -12,9 +12,11 @@ from node.analytics.linkage.client import LinkageWorker
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, version_for
+from node.app.consent.datasets.outdated import OUTDATED_CODES
 from node.app.jobs.queries import ask
 from node.app.tasks.allowlist import Programs
 from node.base.errors import ExplainedError
+from node.base.findings.acceptance import accepting
 from node.core.permits import Kind, Name
 from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.engine.tasks.requests import TaskResult
@@ -268,7 +270,8 @@ class Lineage(Theme):
     def _attempt(self, verb, *details):
         self.world.log(verb, *details)
         try:
-            yield
+            with accepting(OUTDATED_CODES):
+                yield
         except (ExplainedError, OperatorRefusal) as refusal:
             self.world.log("  refused:", str(refusal))
         else:

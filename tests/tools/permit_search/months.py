@@ -5,7 +5,9 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
+from node.app.consent.datasets.outdated import OUTDATED_CODES
 from node.base.errors import ExplainedError
+from node.base.findings.acceptance import accepting
 from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
@@ -172,7 +174,8 @@ class Months(Theme):
         connection = self.world.client() if owner.node is None else owner.connect(say=self.world.log)
         async with connection as member:
             use_held_keys(member, owner)
-            yield member
+            with accepting(OUTDATED_CODES):
+                yield member
 
 
 def _name(data):

@@ -10,6 +10,8 @@ from pyarrow import parquet
 
 import lepton
 from node.app.authoring.drafts.job import JobDraftError, draft_from_rows
+from node.base.findings.acceptance import unaccepted
+from node.base.messages import is_detail, is_warning
 from node.tables import file_source, open_rows, parse_read_as
 from node.tables.writing import open_writer
 
@@ -50,9 +52,49 @@ def test_a_percent_sign_beside_stored_fractions_is_reported(tmp_path):
 
     said = notes(tmp_path / "rows.xlsx", "unit=%")
 
-    assert said.startswith("column rate mixes numbers with different units")
+    assert said.startswith("WARNING: column rate mixes numbers with different units")
     assert said.endswith("Excel stores 5% as 0.05")
     assert "share" not in said
+
+
+def test_an_ordinary_export_has_only_details(tmp_path):
+    (tmp_path / "rows.csv").write_text(
+        '"";day;weight;ticket\n1;13.02.2024;71,5;17\n2;14.02.2024;NA;A/5\n;;;\n3;;8,0;9\n'
+    )
+
+    said = open_rows(file_source(tmp_path / "rows.csv")).notes
+
+    assert {note.code for note in said} == {"format-detected", "index-skipped", "read-as-text", "rows-empty"}
+    assert all(map(is_detail, said))
+
+
+@pytest.mark.parametrize(
+    ("lines", "code"),
+    [
+        (["id,cost", "a,10", "b,20", "c,30", "d,60"], "possible-total"),
+        (["id,note", '1,"dizzy', "2,ok", '3,scar 2"'], "rows-in-quotes"),
+        (["id,weight", "a,70 kg", "b,150"], "units-mixed"),
+        (["id,redcap_event_name,x", "1,start_arm_1,5", "1,end_arm_1,7"], "redcap-events"),
+    ],
+)
+def test_what_one_row_can_cause_stops_only_work_that_is_not_private(tmp_path, lines, code):
+    (tmp_path / "rows.csv").write_text("\n".join(lines) + "\n")
+    source = file_source(tmp_path / "rows.csv")
+
+    plain = open_rows(source, for_analysis=True, read_as=parse_read_as(["unit=kg"])).notes
+    private = open_rows(source, for_analysis=True, read_as=parse_read_as(["unit=kg", "cellwise"])).notes
+
+    assert [note.code for note in unaccepted(plain, ())] == [code]
+    assert unaccepted(private, ()) == []
+    assert [note.code for note in private] == ["redcap-rows-repeat" if "redcap" in code else "doubtful-rows"]
+
+
+def test_parts_that_differ_stop_only_a_reader_of_that_column(tmp_path):
+    parquet.write_table(pa.table({"age": [50]}), tmp_path / "0.parquet")
+    parquet.write_table(pa.table({"age": [60], "dose": [2]}), tmp_path / "1.parquet")
+
+    assert "such as 0.parquet, lack dose" in notes(tmp_path, columns=["dose"], only=True)
+    assert not any(map(is_warning, open_rows(file_source(tmp_path), columns=["age"], only=True).notes))
 
 
 def test_two_units_in_one_column_are_reported(tmp_path):

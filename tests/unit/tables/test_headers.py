@@ -9,8 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from node.tables import file_source, open_rows, parse_read_as
-from node.tables.errors import MissingHeader
-from node.tables.headers import require_header
+from node.tables.headers import header_notes
 
 PATIENTS = [f"Person{n} Example,1961-03-{n:02},{9990000000 + n},positive" for n in range(1, 25)]
 WORDS = ("Alder", "Birch", "Cedar", "Elm", "Fir", "Hazel", "Larch", "Maple", "Oak", "Pine")
@@ -35,21 +34,20 @@ def write(tmp_path, lines):
 
 @pytest.mark.parametrize("header", TABLES)
 def test_table_passes_only_with_its_header(tmp_path, header):
-    require_header(write(tmp_path, [header, *TABLES[header]]))
-    require_header(write(tmp_path, [header, *TABLES[header]] * 2))
+    assert header_notes(write(tmp_path, [header, *TABLES[header]])) == []
+    assert header_notes(write(tmp_path, [header, *TABLES[header]] * 2)) == []
 
-    with pytest.raises(MissingHeader, match="--accept-header") as raised:
-        require_header(write(tmp_path, TABLES[header]))
+    (finding,) = header_notes(write(tmp_path, TABLES[header]))
 
-    assert TABLES[header][0][:5] not in str(raised.value)
+    assert finding.code == "header-resembles-rows"
+    assert TABLES[header][0][:5] not in finding
 
 
 @pytest.mark.parametrize(
     "first", ["Person0 Example,1961-02-01,pending,positive", "Person0 Example,,NA,positive", "X,1960-01-01,9990000000,"]
 )
 def test_first_row_with_odd_cells_is_refused(tmp_path, first):
-    with pytest.raises(MissingHeader):
-        require_header(write(tmp_path, [first, *PATIENTS]))
+    assert header_notes(write(tmp_path, [first, *PATIENTS]))
 
 
 @pytest.mark.parametrize(
@@ -72,7 +70,7 @@ def test_years_wavelengths_and_positions_pass(tmp_path, header, largest, first):
     rows = [",".join(str(generator.randint(0, largest)) for _ in header.split(",")) for _ in range(40)]
     source = write(tmp_path, [first + header, *((first and f"s{n},") + row for n, row in enumerate(rows))])
 
-    require_header(source)
+    assert header_notes(source) == []
 
     assert ",".join(open_rows(source).names) == first + header
 
@@ -80,10 +78,9 @@ def test_years_wavelengths_and_positions_pass(tmp_path, header, largest, first):
 def test_only_published_names_and_the_hint_are_exempt(tmp_path):
     source = write(tmp_path, PATIENTS)
 
-    require_header(source, published=PATIENTS[0].split(","))
-    require_header(source, parse_read_as(["header"]))
-    with pytest.raises(MissingHeader):
-        require_header(source, published=PATIENTS[1].split(","))
+    assert header_notes(source, published=PATIENTS[0].split(",")) == []
+    assert header_notes(source, parse_read_as(["header"])) == []
+    assert header_notes(source, published=PATIENTS[1].split(","))
 
 
 def test_other_formats_are_checked(tmp_path):
@@ -96,5 +93,4 @@ def test_other_formats_are_checked(tmp_path):
     (tmp_path / "rows.csv.gz").write_bytes(gzip.compress((tmp_path / "rows.csv").read_bytes()))
 
     for name in ("rows.parquet", "rows.xlsx", "rows.csv.gz"):
-        with pytest.raises(MissingHeader):
-            require_header(file_source(tmp_path / name))
+        assert header_notes(file_source(tmp_path / name))

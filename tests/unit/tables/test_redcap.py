@@ -64,7 +64,7 @@ def test_a_chosen_form_gets_the_values_of_its_record(tmp_path):
 
     assert columns["age"] == [str(20 + person % 50) for person in range(1, 121) for _ in range(3)]
     assert columns["sbp"][:4] == ["102", "103", "104", "103"]
-    assert codes >= {"redcap-instances", "redcap-values-copied"}
+    assert codes == {"redcap-rows-chosen", "redcap-rows-repeat", "redcap-values-copied"}
     assert find_person_column(file_source(path), parse_read_as(["form=bp"])).name == "nr"
     assert find_person_column(file_source(path), any_name=True) is None
     with pytest.raises(TableError, match="no repeating form 'lab'; it has 'bp'"):

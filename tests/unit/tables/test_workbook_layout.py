@@ -201,11 +201,11 @@ def test_hidden_blanks_of_a_single_column_are_not_missing_values(path):
     assert read(path, "visible-rows")[0] == {"age": ["40", "41"]}
 
 
-@pytest.mark.parametrize("hint", ["visible-rows", "range=A1:B2"])
-def test_a_selection_of_cells_in_a_text_file_gets_a_warning(tmp_path, hint):
-    (tmp_path / "rows.csv").write_text("a,b\n1,2\n")
+def test_a_selection_of_cells_in_a_text_file_is_reported(tmp_path):
+    (path := tmp_path / "rows.csv").write_text("a,b\n1,2\n")
 
-    assert "all its rows are read" in read(tmp_path / "rows.csv", hint)[1]["selection-unused"]
+    assert "all its rows are read" in read(path, "range=A1:B2")[1]["selection-unused"]
+    assert list(read(path, "visible-rows")[1]) == ["selection-needs-workbook"]
 
 
 @pytest.mark.parametrize("cells", ["A1", "B2:A9", "A9:B2", "A0:B2", "AA1:B2", "Sheet1!A1:B2"])
