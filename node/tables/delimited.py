@@ -174,7 +174,7 @@ def _batches(
         doubts = _swallowed_rows(table, numbers, separator) if has_breaks else {}
         if not doubts and b'\\"' in rows and re.search(rb'\\"\w', rows):
             doubts[""] = Message.finding(
-                "quotes-escaped", 'text may be misread: the file has \\" for a quote, where CSV needs two'
+                "quotes-escaped", 'text may be misread: the file has \\" for a quote, not two quotes'
             )
         yield Batch(numbers, table, broken.drain(), bytes_read, doubts=doubts)
 

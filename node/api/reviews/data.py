@@ -54,10 +54,9 @@ async def latest_version(session: Session, data_set: str) -> ChosenData:
 def _with_sources(session: Session, data: ChosenData, chosen: Sequence[Version]) -> ChosenData:
     derivations = read_derivations(session)
     sources = [each for version in chosen for each in source_purposes(derivations.folder, derivations.org, version)]
-    notes = [derivations.warning(data.name)] if derivations.is_outdated(data.name) else []
     names = {data.name, *(source.data for source in sources)}
     fetched = sorted(name for name in names if data_owner(name) != derivations.org)
-    return replace(data, sources=tuple(sources), notes=tuple(notes), fetched=tuple(fetched))
+    return replace(data, sources=tuple(sources), fetched=tuple(fetched))
 
 
 async def _stored_versions(session: Session, data: str) -> list[Version]:

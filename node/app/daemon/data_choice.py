@@ -88,10 +88,6 @@ class DataChooser:
             return (*read_as, VISIBLE_ROWS)
         return read_as
 
-    def require_hidden_rows_skipped(self, data: str | SelectedDataSet, read_as: Sequence[str]) -> None:
-        """See `with_row_choice`."""
-        self.with_row_choice(data, tuple(read_as), is_new_private=False)
-
     def outdated_notes(self, data: SelectedDataSet, *, is_approved: bool) -> list[str]:
         """The finding for a join or a copy that is out of date. A version that `is_approved` already may be kept."""
         if is_approved:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -120,7 +121,9 @@ class StudyChooser:
             last = _reusable(earlier, unrecorded, lost)
             chosen = await self._reuse(study, last, replace(options, read_as=read_as), merged(carried, added))
         data = chosen.selection if isinstance(chosen.selection, SelectedDataSet) else chosen.name
-        await asyncio.to_thread(self._chooser.require_hidden_rows_skipped, data, chosen.read_as)
+        is_new = study.approval_of(self._org) is None
+        choose_rows = partial(self._chooser.with_row_choice, is_new_private=is_new and study.privacy is not None)
+        chosen = replace(chosen, read_as=await asyncio.to_thread(choose_rows, data, chosen.read_as))
         # A plan may have two spellings of one column of the table.
         omitted = dict.fromkeys([*chosen.choices.omit, *spellings(chosen.choices.omit, plan.columns)])
         omit = tuple(name for name in omitted if name in added.omit or name not in include)
@@ -158,6 +161,10 @@ class StudyChooser:
         ]
         if plan.disclosure == "guarded":
             notes += omission_notes(earlier, plan, omit)
+        # An amendment that keeps the approved version doesn't expect the current rows.
+        if isinstance(data, SelectedDataSet):
+            is_kept = last is not None and fingerprint_of(last.selection) == data.root
+            notes += self._chooser.outdated_notes(data, is_approved=is_kept or not is_new)
         if last is not None:
             notes += await self._data_notes(study, last, chosen, is_named=bool(options.data or options.data_set))
         return replace(chosen, choices=choices, notes=tuple(notes), include=include, follows=follows)
