@@ -223,16 +223,18 @@ def test_analyst_cannot_difference_a_refresh_that_adds_one_patient(net, tmp_path
     )
     net.json(*net.adding("visits", "SELECT * FROM visits ORDER BY albumin"))
     study_file, repeats = tmp_path / "study.toml", "column patient_id has only 50 ids in 100 rows"
-    assert repeats in " ".join(net.run("study", "new", "visits", "--out", study_file).split())
+    accept = ("--accept", "repeated-persons:patient_id")
+    assert repeats in net.error("study", "new", "visits", "--out", study_file)
+    net.run("study", "new", "visits", "--out", study_file, *accept)
     net.run("data", "extract", "visits", "--to", tmp_path)
 
     def propose():
         study = net.json("study", "propose", study_file, org="west")["transaction"]
-        net.json("study", "approve", study, "--data", tmp_path / "visits.parquet", "--yes", org="west")
+        net.json("study", "approve", study, "--data", tmp_path / "visits.parquet", "--yes", *accept, org="west")
         return study
 
-    def approve(study, name):
-        return " ".join(net.run("study", "approve", study, "--dataset", name, "--yes").split())
+    def approve(study, name, *options):
+        return " ".join(net.run("study", "approve", study, "--dataset", name, "--yes", *accept, *options).split())
 
     def total(study):
         asyncio.run(net.site.same_head())
@@ -259,11 +261,12 @@ def test_analyst_cannot_difference_a_refresh_that_adds_one_patient(net, tmp_path
     net.postgres.execute("INSERT INTO visits SELECT 100 + n, 3.5 + n * 0.01 FROM generate_series(1, 4) n")
     net.json("data", "refresh", "visits", "--yes")
     with lepton.connect(net.east) as member:
-        review = member.studies.review(third, data_set="visits")
+        review = member.studies.review(third, data_set="visits", accept=["repeated-persons"])
     assert not review["problems"]
     assert any("the sums of the 5 rows that differ" in note for note in review["notes"])
     net.run("data", "remove", "visits", "--version", 1, "--yes")
-    assert "cannot compare this data with version 1" in approve(third, "visits")
+    assert "cannot compare this data with version 1" in refusal(third)
+    approve(third, "visits", "--accept", "versions-not-compared")
 
 
 @pytest.mark.tier("release")

@@ -9,6 +9,7 @@ from pyarrow import csv, dataset, parquet
 from node.api import InvalidArgument
 from node.base.messages import has_code
 from node.base.ml.ports import LearnerError
+from node.edge.rpc import OperatorRefusal
 from node.edge.vault import SourceRefused
 from node.ledger.contracts import studies
 from node.ledger.contracts.access import Operation
@@ -155,9 +156,12 @@ async def test_the_owner_is_warned_of_queries_on_another_redcap_event():
         await net.run()
 
         warned = {}
-        for event in ("start", "month"):
+        await net.propose()
+        with pytest.raises(OperatorRefusal, match="add --accept other-form-or-event"):
+            await net.approve("m1", "export.csv", read_as=("event=month",))
+        for event, accept in (("start", []), ("month", ["other-form-or-event"])):
             await net.propose()
-            notes = (await net.approve("m1", "export.csv", read_as=(f"event={event}",))).notes
+            notes = (await net.approve("m1", "export.csv", read_as=(f"event={event}",), accept=accept)).notes
             warned[event] = [note.fields["studies"] for note in notes if has_code(note, "other-form-or-event")]
 
         assert warned == {"start": [], "month": [first.hex()[:8]]}

@@ -62,8 +62,8 @@ async def test_a_suggested_amendment_names_its_study_and_quotes_its_column(tmp_p
         with pytest.raises(AnalyticsError) as refusal:
             await local.stats.crosstab("a=b", "sex", study=study)
 
-        assert unaccepted.value.message.code == "exact-not-accepted"
-        assert unaccepted.value.message.remedies == (Remedy("accept_exact"),)
+        assert unaccepted.value.message.code == "study-is-exact"
+        assert unaccepted.value.message.remedies == (Remedy("accept_exact"), Remedy("accept", "study-is-exact"))
         assert refusal.value.message.code == "not-categorical"
         assert str(refusal.value).endswith(f"lepton study amend {study[:8]} --level '`a=b`=LEVEL'")
         assert (await local.studies.amend(study[:8], levels=["`a=b`=1", "`a=b`=2"])).accepted

@@ -12,6 +12,7 @@ from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, version_for
 from node.app.jobs.queries import ask
 from node.base.codec import encode
+from node.base.findings.acceptance import accepting
 from node.edge.rpc import StudyOptions
 from node.engine.exchange.requests import ask_for
 from node.engine.training.algorithms.statistics import study_of
@@ -135,23 +136,24 @@ class Studies:
         self.plans[self.id] = plan, terms.owners
         return self.id
 
-    async def approve(self, org, data="rows.csv", **options):
-        outcome = await self.calls(org).approve(self.id, StudyOptions(data, **options))
+    async def approve(self, org, data="rows.csv", *, accept=(), **options):
+        with accepting(accept):
+            outcome = await self.calls(org).approve(self.id, StudyOptions(data, **options))
         assert outcome.accepted, outcome.reason
         await self.cluster.until_height(outcome.height, WAIT_S)
         return outcome
 
-    async def activate(self, id_):
+    async def activate(self, id_, accept=()):
         """Approve a proposed study at every owner."""
         self.id = id_
         for org in self.owners:
-            await self.approve(org)
+            await self.approve(org, accept=accept)
 
-    async def start(self, plan=None, **changes):
+    async def start(self, plan=None, *, accept=(), **changes):
         """Propose a study, and approve it at all its owners."""
         await self.propose(plan, **changes)
         for org in self.plans[self.id][1]:
-            await self.approve(org)
+            await self.approve(org, accept=accept)
         return self.id
 
     async def ask(self, query=COUNT, study=None, version=None, **changes):

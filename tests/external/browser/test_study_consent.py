@@ -14,7 +14,7 @@ async def test_an_owner_reads_the_waiver_and_later_consents_without_withdrawing(
         page = owner.page
         await page.goto(f"{owner.address}/studies/{study.hex()}")
         await page.get_by_text("This study is not exclusive").first.wait_for(state="attached")
-        await net.activate(study)
+        await net.activate(study, accept=["study-not-exclusive"])
 
         await page.get_by_text("Allow queries without you").click()
         await owner.look("study-consent")
