@@ -4,6 +4,7 @@ import ast
 import json
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -176,7 +177,9 @@ class Programs:
                 raise LearnerError(
                     Message.of("{error}. {needs_job_file}", error=error, needs_job_file=_NEEDS_JOB_FILE)
                 ) from error
-            return content, trial
+            # Only a job file can declare a table.
+            notes = tuple(note for note in trial.notes if not has_code(note, "shared-table"))
+            return content, replace(trial, notes=notes)
 
         if not (is_label_optional and {"loss", "evaluate"} <= functions):
             try:

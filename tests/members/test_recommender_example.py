@@ -14,9 +14,10 @@ import torch
 
 import lepton
 from node.app.authoring.drafts.script import draft_script
+from node.base.findings.acceptance import FindingError, accepting
 from node.base.messages import is_warning
 from node.testing.cluster import Cluster
-from tests.members.test_scripts import SETTINGS, finished
+from tests.members.test_scripts import OWN_LAYERS, SETTINGS, finished
 from tests.tools.examples import EXAMPLES
 
 pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(600)]
@@ -37,7 +38,8 @@ def generate(*arguments):
 def draft(folder):
     """Draft the job with the guide's metric, and with fixed seeds."""
     file = folder / "job.toml"
-    result = draft_script(folder / "train.py", file, folder / "january/north.csv", files=[folder / "catalogue.txt"])
+    with accepting(["shared-table:item.weight"]):
+        result = draft_script(folder / "train.py", file, folder / "january/north.csv", files=[folder / "catalogue.txt"])
     (metric,) = blocks("toml")
     file.write_text(file.read_text().replace("[recipe]\n", f"[recipe]\nreproducible = true\n{metric}"))
     return file, result.notes
@@ -71,14 +73,15 @@ def test_federated_model_beats_each_site_alone_without_warnings(example):
         assert result.best.scores[shop] > result.baselines.local[shop].scores[shop]
 
 
-def test_averaged_customer_table_gets_the_warning_in_the_guide(example):
+def test_averaged_customer_table_stops_the_draft_as_in_the_guide(example):
     script = example / "train.py"
     script.write_text(script.read_text().replace('exclude=["customer.weight"],', ""))
-    file, _ = draft(example)
-    shown = blocks("text")[0].removeprefix("WARNING: ").removesuffix("...\n")
+    shown = blocks("text")[0].removeprefix("lepton: ").removesuffix("...\n")
 
-    with pytest.warns(UserWarning, match=re.escape(shown)):
-        lepton.simulate(file, ["january/north.csv"], rounds=2, quiet=True)
+    with pytest.raises(FindingError, match=re.escape(shown)):
+        draft(example)
+
+    assert not list(example.glob("job*"))
 
 
 @pytest.mark.usefixtures("forked_programs")
@@ -102,7 +105,7 @@ async def test_members_continue_with_more_customers(example):
         }
         await finished(cluster, continued)
         starts = {org: (await client.models.list(continued.id))[0] for org, client in clients.items()}
-        await north.models.export(f"{continued.id}/2", example / "model.pt")
+        await north.models.export(f"{continued.id}/2", example / "model.pt", accept=OWN_LAYERS)
         log = " ".join(await north.jobs.logs(continued.id))
 
     assert AFRESH in " ".join(approvals["m1"].notes)
@@ -116,7 +119,8 @@ async def test_members_continue_with_more_customers(example):
 
 def test_item_table_reveals_what_only_west_sells(example, capsys):
     file, _ = draft(example)
-    lepton.simulate(file, [f"january/{shop}.csv" for shop in SHOPS], out="model.pt", quiet=True)
+    with pytest.warns(UserWarning, match="the export includes customer.weight"):
+        lepton.simulate(file, [f"january/{shop}.csv" for shop in SHOPS], out="model.pt", accept=OWN_LAYERS, quiet=True)
     (example / "use.py").write_text("".join(blocks("python")))
 
     runpy.run_path("use.py")

@@ -93,7 +93,7 @@ async def test_a_missing_module_is_not_blamed_on_the_data(tmp_path):
             await client.jobs.approve(job.id, own)
 
     assert "does not fit" not in str(refusal.value)
-    assert "A member needs at least 5 training examples, but you have 4." in draft.notes
+    assert "WARNING: A member needs at least 5 training examples, but you have 4." in draft.notes
 
 
 SITE_SCRIPT = """\

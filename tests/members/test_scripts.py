@@ -10,6 +10,7 @@ import torch
 
 from node.api import InvalidArgument
 from node.app.authoring.drafts.script import draft_script
+from node.base.findings.acceptance import FindingError
 from node.engine.training.files import read_finished
 from node.testing.cluster import Cluster
 from tests.tools.scripts import LOOP, new_model, write_data, write_script
@@ -17,6 +18,7 @@ from tests.tools.scripts import LOOP, new_model, write_data, write_script
 pytestmark = pytest.mark.usefixtures("forked_programs")
 
 SETTINGS = {"learning": {"unconfined": True}}
+OWN_LAYERS = ["excluded-layers-exported"]
 WAIT_S = 240
 
 
@@ -96,9 +98,13 @@ async def test_excluded_layers_stay_at_their_member_through_a_restart_and_a_cont
         states = {
             org: {path.stem: torch.load(path) for path in outputs(cluster[org], job).glob("*.pt")} for org in clients
         }
+        for trained_only in (False, True):
+            with pytest.raises(FindingError, match=r"the export includes body\.1\."):
+                await client.models.export(f"{job.id}/2", tmp_path / "refused.pt", trained_only=trained_only)
+        assert not (tmp_path / "refused.pt").exists()
         for org, one in clients.items():
-            await one.models.export(f"{job.id}/2", tmp_path / f"{org}.pt")
-        await client.models.export(f"{job.id}/2", tmp_path / "trained.pt", trained_only=True)
+            await one.models.export(f"{job.id}/2", tmp_path / f"{org}.pt", accept=OWN_LAYERS)
+        await client.models.export(f"{job.id}/2", tmp_path / "trained.pt", trained_only=True, accept=OWN_LAYERS)
         result = (await client.jobs.get(job.id))["model_round"]
         copy = tmp_path / "copy.safetensors"
         copy.write_bytes((await client.models.show(job.id)).path.read_bytes())
@@ -143,11 +149,11 @@ async def test_a_job_that_stops_early_pairs_its_last_model_with_that_rounds_excl
         await finished(cluster, job)
         last = len(await client.models.list(job.id)) - 1
         states = {path.stem: torch.load(path) for path in outputs(member, job).glob("*.pt")}
-        await client.models.export(job.id, tmp_path / "own.pt")
+        await client.models.export(job.id, tmp_path / "own.pt", accept=OWN_LAYERS)
         assert not any("missed" in line for line in said)
         # A member has no file for a round that it missed.
         next(member.folder.models.glob(f"*/local-{last}.safetensors")).unlink()
-        await client.models.export(f"{job.id}/{last}", tmp_path / "stale.pt")
+        await client.models.export(f"{job.id}/{last}", tmp_path / "stale.pt", accept=OWN_LAYERS)
 
     assert any(f"missed round {last}, so its excluded layers are older" in line for line in said)
     assert f"after-{last}" in states, "the member trained a round that the job discarded"

@@ -145,7 +145,7 @@ DECLARED: Final = (
         "shared-table",
         Outcome.STOPS,
         "The members would average an embedding table that is not declared shared, and a row that one member trains "
-        "shows its data to all. List the table in the script's `exclude`, or declare it by accepting this in the draft.",
+        "shows its data to all. List it in the script's `exclude`, or declare it by accepting this in the draft.",
         subject="table",
     ),
     Declaration(

@@ -4,8 +4,9 @@ from pathlib import Path
 
 import typer
 
+from node.base.findings.acceptance import accepting
 from node.base.messages import Message
-from node.cli.basics import CommandError
+from node.cli.basics import Accept, CommandError
 from node.cli.jobs.draft_options import (
     ExtraFiles,
     NodeConfig,
@@ -65,6 +66,7 @@ def spawn(
     file: ExtraFiles = None,
     run_config: RunConfig = None,
     node_config: NodeConfig = None,
+    accept: Accept = None,
 ) -> None:
     """Run a federated learning demo on this machine.
 
@@ -129,7 +131,9 @@ def spawn(
         hints=Hints(missing or (), real or (), read_as or ()),
         verbose=is_verbose(),
     )
-    raise typer.Exit(spawn(options))
+    with accepting(accept or ()):
+        status = spawn(options)
+    raise typer.Exit(status)
 
 
 def _global_dir(context: typer.Context) -> Path | None:

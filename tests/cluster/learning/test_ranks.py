@@ -207,7 +207,8 @@ async def test_all_ranks_read_the_table_with_the_approved_hints(pair, tmp_path):
 @pytest.mark.parametrize("with_failures", [False, in_release(True)])
 async def test_two_ranks_match_one_process_even_if_one_fails(pair, data, with_failures):
     # One test, because starting the processes takes much longer than training. Batches of three leave a single example.
-    model, training = {"kind": "program", "source": PROGRAM}, {**TRAINING, "batch_rows": 3, "weight_decay": 0.1}
+    model = {"kind": "program", "source": PROGRAM, "config": {"tables": ["words.weight"]}}
+    training = {**TRAINING, "batch_rows": 3, "weight_decay": 0.1}
     program = {"label": TABLE["label"], "model": model, "training": training, "seed": 0, "reproducible": True}
     tagger, notes = await pair.prepare(program, data)
     assert "each batch is split across 2 workers" in notes[-1]

@@ -8,6 +8,7 @@ import pytest
 import torch
 
 import lepton
+from node.base.findings.acceptance import FindingError
 from node.learning.script import sums
 
 FLAWED = """\
@@ -137,6 +138,19 @@ for epoch in lepton.rounds(model, examples=64):
     (model.customers(torch.arange(20) + 15 * site) @ model.products.weight.T).square().mean().backward()
     optimizer.step()
 """
+LABELLED = """\
+import types
+import torch
+import lepton
+
+site = int(open(lepton.data_path()).read())
+model = torch.nn.Linear(1, 3)
+model.config = types.SimpleNamespace(id2label={index: str(site + index) for index in range(3)})
+optimizer = torch.optim.SGD(model.parameters(), 0.1)
+for epoch in lepton.rounds(model, examples=64):
+    model(torch.ones(1)).sum().backward()
+    optimizer.step()
+"""
 
 
 def run(folder, *arguments):
@@ -171,8 +185,10 @@ def test_a_simulation_names_each_flaw_and_its_checks_leave_no_trace(tmp_path):
     assert_names_each_flaw(json.loads(result.stdout)["notes"])
     assert result.stderr.count("[site0] started") == 1
     assert {path.name: path.read_text() for path in (tmp_path / "files" / "site0").iterdir()} == {"starts": "x"}
-    evaluation = json.loads(run(tmp_path, "simulate", "model.safetensors", *data, "--json").stdout)
-    assert [note for note in evaluation["notes"] if "the model file lacks `average`, `steps`" in note]
+    accept = ["--accept=state-not-in-file"]
+    evaluation = json.loads(run(tmp_path, "simulate", "model.safetensors", *data, *accept, "--json").stdout)
+    assert [note for note in evaluation["notes"] if "WARNING: the model file lacks `average`, which" in note]
+    assert [note for note in evaluation["notes"] if "the model file lacks the buffers `steps`" in note]
 
 
 @pytest.mark.tier("release")
@@ -196,17 +212,35 @@ def test_job_check_finds_reloaded_best_weights_although_one_member_always_improv
 
 
 @pytest.mark.tier("release")
-def test_rows_that_one_member_changes_are_counted(tmp_path):
+def test_each_embedding_table_is_declared_once(tmp_path):
     data = write(tmp_path, CUSTOMERS, sites=2)
-    run(tmp_path, "job", "new", "--script=train.py", "--data=./0")
+    sites = [tmp_path / "0", tmp_path / "1"]
+    products = "shared-table:products.weight"
+    with pytest.raises(FindingError, match="table customers.weight, which is not declared") as stop:
+        lepton.simulate(tmp_path / "train.py", sites, accept=[products], quiet=True)
+    write(tmp_path, CUSTOMERS.replace("examples=64", 'examples=64, exclude="customers.*"'))
 
+    drafted = run(tmp_path, "job", "new", "--script=train.py", "--data=./0", f"--accept={products}")
     checked = json.loads(run(tmp_path, "job", "check", "job.toml", "--data=./0", "--json").stdout)["notes"]
     simulated = json.loads(run(tmp_path, "simulate", "job.toml", *data, "--json").stdout)["notes"]
 
-    (own,) = [note for note in checked if "WARNING" in note]
-    (together,) = [note for note in simulated if "WARNING" in note]
-    assert "only 20 of the 100 rows of customers.weight, so" in own
-    assert "in round 1, 30 of the 35 trained rows of customers.weight were changed" in together
+    assert "products.weight" not in str(stop.value)
+    assert [note for note in (drafted.stderr, *checked, *simulated) if "WARNING" in note] == []
+
+
+@pytest.mark.tier("release")
+def test_job_check_and_simulation_stop_for_other_class_names(tmp_path):
+    write(tmp_path, LABELLED, sites=2)
+    run(tmp_path, "job", "new", "--script=train.py", "--data=./0")
+    difference = "class 0 is `1` here, but `0` in the proposal"
+
+    command = [sys.executable, "-m", "node.cli", "job", "check", "job.toml", "--data=./1"]
+    checked = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    with pytest.raises(FindingError, match=difference):
+        lepton.simulate(tmp_path / "job.toml", [tmp_path / "0", tmp_path / "1"], quiet=True)
+
+    assert checked.returncode == 1
+    assert difference in " ".join(checked.stderr.split())
 
 
 @pytest.mark.tier("release")

@@ -99,7 +99,7 @@ for epoch in lepton.rounds(model, examples=100, default=2):
 def test_job_check_warns_if_a_padding_row_would_get_noise(tmp_path, rows, setting, warns):
     (tmp_path / "train.py").write_text(EMBEDDINGS.replace("ROWS", str(rows)))
     (tmp_path / "site").touch()
-    run(tmp_path, "job", "new", "--script=train.py", "--data=./site")
+    run(tmp_path, "job", "new", "--script=train.py", "--data=./site", "--accept=shared-table:0.weight")
     job = tmp_path / "job.toml"
     assert "max_update" not in job.read_text()
     job.write_text(job.read_text().replace('secure = "auto"', f'secure = "auto"\n{setting}'))

@@ -8,6 +8,7 @@ import pytest
 import torch
 
 import lepton
+from node.base.findings.acceptance import FindingError
 from node.learning.evaluation.predict import predict
 from tests.cluster.learning.test_simulate import job_file
 from tests.tools.evaluated_script import SCRIPT, expected_scores, trained_script, write_examples
@@ -52,7 +53,7 @@ def test_a_kept_module_is_reported_as_not_matching_the_model(tmp_path):
 
     with pytest.warns(UserWarning, match="even if the best model is from an earlier one"):
         model = trained_script(tmp_path, script)
-    with pytest.warns(UserWarning, match="`keep` are untrained here"):
+    with pytest.raises(FindingError, match="`keep` are untrained here"):
         lepton.simulate(model, write_examples(tmp_path / "east.pt", 20, 1), quiet=True)
 
 

@@ -169,9 +169,9 @@ def draft_script(
         # A private job selects no best model, so it needs no evident metric.
         recipe, metric_note = _recipe_lines(run.facts, run.metrics, runs_unedited=runs_unedited or run.facts.is_private)
         tables = [] if run.facts.is_private else run.facts.all_tables(copy.sources)
-        require_accepted([*doubts, *_publishing_findings(run, copy, tables, words)])
         config = _model_config(script, words, code, copy, run, tables)
         notes = [*_run_notes(run, copy, metric_note), *doubts, *_variable_notes(copy, draft.extra, words)]
+        require_accepted([*notes, *_publishing_findings(run, copy, tables, words)])
         if torchrun.SETTING in config and epsilon is None:
             notes.append(_CALLBACK_NOTE if config[torchrun.SETTING] == torchrun.CALLBACK else _RANKS_NOTE)
         lines = [

@@ -64,7 +64,7 @@ def test_only_imported_modules_are_published(tmp_path):
 def test_paths_in_arguments_work_at_every_member(word, expected, tmp_path, monkeypatch):
     monkeypatch.chdir(write(tmp_path / "here", {"rows/a.csv": "", "models/base/config.json": ""}))
 
-    assert portable_arguments([word], [Path("rows")], {"base": Path("models/base").resolve()})[0] == [expected]
+    assert portable_arguments([word], [Path("rows")], {"base": Path("models/base").resolve()}, {})[0] == [expected]
 
 
 @pytest.mark.parametrize(
@@ -80,10 +80,22 @@ def test_paths_in_arguments_work_at_every_member(word, expected, tmp_path, monke
 def test_a_bare_name_is_never_replaced_silently_and_can_be_kept(given, line, expected, note, tmp_path, monkeypatch):
     monkeypatch.chdir(write(tmp_path / "here", {"rows/a.csv": "", "rows.csv": ""}))
 
-    words, notes = portable_arguments(line.split(), [Path(given.replace("HERE", str(Path.cwd())))], {})
+    sources = {"train.py": "root = lepton.data_path()"}
+
+    words, notes = portable_arguments(line.split(), [Path(given.replace("HERE", str(Path.cwd())))], {}, sources)
 
     assert words == expected.split()
     assert [note in line for line in notes] == ([True] if note else [])
+
+
+@pytest.mark.parametrize(("line", "is_doubtful"), [("rows", False), ("--dataset rows --root ./rows", True)])
+def test_a_bare_name_is_a_path_if_nothing_else_gives_the_script_its_data(line, is_doubtful, tmp_path, monkeypatch):
+    monkeypatch.chdir(write(tmp_path / "here", {"rows/a.csv": ""}))
+
+    words, notes = portable_arguments(line.split(), [Path("rows")], {}, {"train.py": "import lepton"})
+
+    assert words[-1] == "{data}"
+    assert [note.code for note in notes] == ["argument-replaced"] * is_doubtful
 
 
 @pytest.mark.parametrize(
