@@ -18,12 +18,14 @@ from node.app.folder.settings import Folder
 from node.app.practice.plan import member_names, partition_rows, read_scenario
 from node.app.practice.processes import wipe
 from node.base.codec import decode, encode
+from node.base.findings.acceptance import accepting
 from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal
 from node.edge.storage import FileVoteLog, SqliteReader
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import Register
 from node.ledger.contracts.training import Phase, Stop, training_rounds
 from node.ledger.protocol import LATEST
+from tests.tools.unmasked import ACCEPT_UNMASKED, NO_MASKS
 
 pytestmark = [pytest.mark.timeout(240), pytest.mark.asyncio(loop_scope="module")]
 
@@ -57,7 +59,8 @@ class Trial:
         await self.site.until(
             lambda statuses: all(s["height"] >= proposed.height for s in statuses.values()), "the proposal", 60
         )
-        await asyncio.gather(*(self.approve(share) for share in shares))
+        with accepting(ACCEPT_UNMASKED):
+            await asyncio.gather(*(self.approve(share) for share in shares))
 
     async def approve(self, share):
         async with self.site.client(share.org) as client:
@@ -118,7 +121,7 @@ async def trial(tmp_path_factory, tools):
     recipe = dict(scenario.recipe, model={"kind": "mlp", "hidden": [512, 256]})
     recipe["training"] = dict(recipe["training"], epochs=20)
     file = root / "job.json"
-    file.write_text(json.dumps({"name": "faults", "purpose": "tests", "rounds": ROUNDS, "recipe": recipe}))
+    file.write_text(json.dumps({"name": "faults", "purpose": "tests", "rounds": ROUNDS, "recipe": recipe, **NO_MASKS}))
     site = tools.Site(root, [org for org, _ in members])
     try:
         shares = partition_rows(scenario, members, root, seed=0)

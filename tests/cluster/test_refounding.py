@@ -21,6 +21,7 @@ from node.ledger.contracts.privacy import RemoveBudget
 from node.ledger.contracts.sharing import Authorize, Register
 from tests.tools.stopped_network import StoppedNetwork
 from tests.tools.trial_rows import trial_rows, write_trial
+from tests.tools.unmasked import NO_MASKS
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -78,10 +79,10 @@ class Network:
     def start_job(self, epsilon, rounds):
         file = self.root / "job.json"
         terms = {"name": "risk", "purpose": "tests", "rounds": rounds, "privacy": {"epsilon": epsilon}}
-        file.write_text(json.dumps({**terms, "recipe": RECIPE}))
+        file.write_text(json.dumps({**terms, "recipe": RECIPE, **NO_MASKS}))
         job = self.publish("north", "job", "propose", file, "--yes")
         for org in self.site.orgs:
-            self.publish(org, "job", "approve", job, "--dataset", "patients", "--yes")
+            self.publish(org, "job", "approve", job, "--dataset", "patients", "--accept", "updates-unmasked", "--yes")
         return job
 
     def budget(self, org):

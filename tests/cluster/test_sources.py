@@ -119,6 +119,8 @@ class Network:
         """Approve at every member. One that has codes to declare is stopped until it declares them all."""
         for org, (data, codes) in sources.items():
             command = (kind, "approve", id_, *data, "--yes")
+            if kind == "job":
+                command += ("--accept", "updates-unmasked")
             declared = [f"--missing={code}" for code in codes]
             if codes:
                 assert f"--missing {codes[0]}" in str(self.invoke(org, *command, *declared[1:]).exception)

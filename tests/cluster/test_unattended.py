@@ -15,6 +15,7 @@ from node.base.types import Parameters
 from node.edge.storage import read_card
 from node.edge.transport import free_port
 from tests.tools.tracking import RECIPE
+from tests.tools.unmasked import NO_MASKS
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -53,13 +54,14 @@ def status_once(site, org, holds, what):
 
 
 def start_job(site, tools):
-    job = {"name": "ill", "purpose": "tests", "rounds": 5_000, "minimum": 3, "recipe": RECIPE}
+    job = {"name": "ill", "purpose": "tests", "rounds": 5_000, "minimum": 3, "recipe": RECIPE, **NO_MASKS}
     (site.root / "job.json").write_text(json.dumps(job))
     rows = site.root / "rows.csv"
     rows.write_text("age,ill\n" + "".join(f"{20 + at % 60},{int(at % 60 > 30)}\n" for at in range(300)))
     proposed = tools.lepton_json("--dir", site.folder("north"), "job", "propose", site.root / "job.json", "--yes")
     for org in ORGS:
-        tools.lepton("--dir", site.folder(org), "job", "approve", proposed["transaction"], "--data", rows, "--yes")
+        approval = ("job", "approve", proposed["transaction"], "--accept", "updates-unmasked")
+        tools.lepton("--dir", site.folder(org), *approval, "--data", rows, "--yes")
     return bytes.fromhex(proposed["transaction"])
 
 

@@ -9,8 +9,10 @@ import pytest
 from node.app.authoring.files.jobfile import read_proposal
 from node.app.folder.settings import read_settings
 from node.app.practice.plan import member_names, partition_rows, read_scenario
+from node.base.findings.acceptance import accepting
 from node.ledger.protocol import LATEST
 from tests.tools.soak.wires import Wires
+from tests.tools.unmasked import ACCEPT_UNMASKED, NO_MASKS
 
 pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(240)]
 
@@ -55,13 +57,14 @@ async def test_a_link_cut_while_leaves_travel_holds_up_no_training_round(tmp_pat
 
 async def start_job(site, scenario, shares, file):
     recipe = dict(scenario.recipe, model={"kind": "mlp", "hidden": [512, 256]})
-    file.write_text(json.dumps({"name": "wires", "purpose": "tests", "rounds": ROUNDS, "recipe": recipe}))
+    file.write_text(json.dumps({"name": "wires", "purpose": "tests", "rounds": ROUNDS, "recipe": recipe, **NO_MASKS}))
     proposal = read_proposal(file, count=4, protocol=LATEST, deadline_ms=DEADLINE_MS)
     async with site.client(ONE) as client:
         proposed = await client.submit("training", *proposal.call(LATEST))
     assert proposed.accepted, proposed
     await site.until(lambda ss: all(s["height"] >= proposed.height for s in ss.values()), "the proposal", 60)
-    await asyncio.gather(*(approve(site, share, proposed.transaction) for share in shares))
+    with accepting(ACCEPT_UNMASKED):
+        await asyncio.gather(*(approve(site, share, proposed.transaction) for share in shares))
     return proposed.transaction
 
 

@@ -7,6 +7,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_figures import RECIPE, shown, write_rows
 from tests.members.test_http_api import Person
 from tests.members.test_web import dashboard
+from tests.tools.unmasked import approve_unmasked
 
 pytestmark = pytest.mark.tier("release")
 
@@ -27,7 +28,7 @@ async def test_a_member_that_left_counts_as_a_new_participant():
         await cluster.until_height(proposer.height)
         for member in cluster.running:
             write_rows(member, 400)
-            assert (await member.up.backend.approve(id_, "rows.csv", "", b"", ())).accepted
+            assert (await approve_unmasked(member, id_)).accepted
         await leaver.jobs.leave(job, "Leaving.")
         await cluster.until(lambda: shown(proposer, id_)["state"] == "done" and shown(proposer, id_)["model_path"], 120)
 

@@ -30,6 +30,7 @@ from node.ledger.contracts.registry import CONTRACTS
 from node.testing.cluster import Cluster
 from tests.tools.extremes import ExtremeMember
 from tests.tools.proposals import proposal
+from tests.tools.unmasked import approve_unmasked
 from tests.tools.variants import in_release
 
 pytestmark = pytest.mark.usefixtures("forked_programs")
@@ -101,7 +102,7 @@ class Workload:
         participants = ("ada", "bob", EXTREME)
         terms = training.JobTerms("Illness", "tests", participants, 12, 2, json.dumps(RECIPE).encode())
         job = await self.call(proposer, "training", *proposal(terms, protocol=self.cluster.genesis.body.protocol))
-        approvals = [self.cluster[org].up.backend.approve(job, "rows.csv", "", b"") for org in participants]
+        approvals = [approve_unmasked(self.cluster[org], job) for org in participants]
         for outcome in await asyncio.gather(*approvals, return_exceptions=True):
             if isinstance(outcome, Exception) and not isinstance(outcome, OperatorRefusal):
                 raise outcome

@@ -11,6 +11,7 @@ from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
+from tests.tools.unmasked import approve_unmasked
 
 ROWS = {"m1": 600, "m2": 500, "m3": 100}
 """Of a hundred rows, about twenty are held out: the others hear nothing of them."""
@@ -40,7 +41,7 @@ async def trained(cluster, rows=ROWS):
     job = proposed.receipt.transaction
     for member in cluster.running:
         write_rows(member, rows[member.org])
-        outcome = await member.up.backend.approve(job, "rows.csv", "", b"", ())
+        outcome = await approve_unmasked(member, job)
         assert outcome.accepted, outcome.reason
     await cluster.until(lambda: all(shown(member, job)["state"] == "done" for member in cluster.running))
     await cluster.until(lambda: all(shown(member, job)["model_path"] for member in cluster.running))

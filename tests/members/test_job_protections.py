@@ -27,7 +27,6 @@ JOB = {
         "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
         "seed": 0,
     },
-    "aggregation": {"secure": "auto"},
 }
 
 
@@ -52,7 +51,7 @@ async def test_the_api_and_the_dashboard_state_the_protections_and_the_charge(tm
         chinese = (await browser.open(f"/jobs/{proposed.id}", **{"Accept-Language": "zh"}))[2]
         data_page = (await browser.open("/data"))[2]
 
-        assert "secure aggregation is on" in proposed.notes[0]
+        assert not proposed.notes
         assert (job["aggregation"]["secure"], job["minimum"], job["privacy_cost"]) == (True, 3, cost_of(4))
         assert job["privacy"] == {"epsilon": 4, "delta": 1e-5, "max_grad_norm": 1}
         assert all(text in page for text in job["protections"].values())

@@ -23,6 +23,7 @@ from node.learning.training.model import load
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
+from tests.tools.unmasked import approve_unmasked
 
 ROUNDS = 4
 
@@ -70,7 +71,7 @@ async def test_a_program_is_trained_together_and_another_job_goes_on_from_it(mon
         job = await proposed(cluster, builtin_programs()["perceptron"])
         paths = [write_rows(member) for member in cluster.running]
         for member in cluster.running:
-            outcome = await member.up.backend.approve(job, "rows.csv", "", b"")
+            outcome = await approve_unmasked(member, job)
             assert outcome.accepted, outcome.reason
         await cluster.until(lambda: {one["state"] for one in seen(cluster, job)} == {"done"}, 60)
         await cluster.until(lambda: all(one["model_path"] for one in seen(cluster, job)))
@@ -87,7 +88,7 @@ async def test_a_program_is_trained_together_and_another_job_goes_on_from_it(mon
         await cluster.until_height(record.height)
         again = record.receipt.transaction
         for member in cluster.running:
-            assert (await member.up.backend.approve(again, "rows.csv", "", b"")).accepted
+            assert (await approve_unmasked(member, again)).accepted
         await cluster.until(lambda: {one["state"] for one in seen(cluster, again)} == {"done"}, 60)
         await cluster.until(lambda: seen(cluster, again)[0]["model_path"])
         model = await asyncio.to_thread(Path(seen(cluster, again)[0]["model_path"]).read_bytes)

@@ -56,6 +56,8 @@ def network_job(model, label="late", **fields):
     recipe = {"label": label, "columns": COLUMNS, "model": model, "training": TRAINING, "held_out": True, "seed": 3}
     if model["kind"] == "program":
         recipe["reproducible"] = True
+    # A secure job's dither is random, so only a plain one has the same bits in the simulator.
+    fields["aggregation"] = {"secure": False} | fields.get("aggregation", {})
     return {"name": "rows", "purpose": "tests", "rounds": 4, "recipe": recipe, **fields}
 
 

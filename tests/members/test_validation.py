@@ -18,6 +18,7 @@ from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from tests.tools.approvals import change_hints
 from tests.tools.study_cluster import WAIT_S, study_cluster
+from tests.tools.unmasked import approve_unmasked
 
 RECIPE = {
     "label": "ill",
@@ -47,7 +48,7 @@ async def train(net, recipe=RECIPE, rounds=1, coded=None, hints=HINTS):
         if org == coded:
             lines += ["999,0", "999,1", "55,9"] * 20
         (cluster[org].folder.root / "job.csv").write_text("\n".join(["age,ill", *lines]))
-        assert (await cluster[org].up.backend.approve(job, "job.csv", "", b"", (), hints * (org == coded))).accepted
+        assert (await approve_unmasked(cluster[org], job, "job.csv", hints * (org == coded))).accepted
 
     def shown(org):
         return cluster[org].up.backend.jobs(job)[0]

@@ -24,6 +24,7 @@ from node.learning.spec.modelfile import open_model, write_model
 from node.testing.cluster import Cluster, ClusterMember
 from tests.members.test_figures import RECIPE, shown, write_rows
 from tests.tools.approvals import pending_at
+from tests.tools.unmasked import approve_unmasked
 
 
 @asynccontextmanager
@@ -39,7 +40,7 @@ async def propose(cluster, jobs, file, approvers, **terms):
     await cluster.until_height(outcome.height)
     job = bytes.fromhex(outcome.id)
     for org in approvers:
-        assert (await cluster[org].up.backend.approve(job, "rows.csv", "", b"", ())).accepted
+        assert (await approve_unmasked(cluster[org], job)).accepted
     await cluster.until_height(max(member.height for member in cluster.running))
     return job
 

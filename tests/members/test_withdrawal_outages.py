@@ -31,6 +31,7 @@ from tests.tools.forgery import forging
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members, tree_recipe
+from tests.tools.unmasked import ACCEPT_UNMASKED
 
 M1, M2, M3 = OrgId("m1"), OrgId("m2"), OrgId("m3")
 DATA = "m2/rows"
@@ -94,7 +95,9 @@ async def running_job(stack, tmp_path, terms, prepare=None):
     id_ = await members.propose(terms)
     own = await prepare(members) if prepare else {"data": members.files[M2]}
     data = {org: {"data": file} for org, file in members.files.items()} | {M2: own}
-    await asyncio.gather(*(client.jobs.approve(id_, **data[org]) for org, client in members.clients.items()))
+    await asyncio.gather(
+        *(client.jobs.approve(id_, **data[org], accept=ACCEPT_UNMASKED) for org, client in members.clients.items())
+    )
 
     def read():
         return training.job(state(members.cluster, "training"), bytes.fromhex(id_))

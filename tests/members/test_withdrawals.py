@@ -32,6 +32,7 @@ from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, grant, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, Studies, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
+from tests.tools.unmasked import ACCEPT_UNMASKED
 
 pytestmark = pytest.mark.usefixtures("inline_statistics")
 
@@ -333,8 +334,8 @@ async def test_leaving_a_proposed_job_refuses_it_and_refusing_a_running_job_leav
     async with tree_members(tmp_path) as members:
         jobs = members.clients[M2].jobs
         proposed, running = [await members.propose(network_job(LOGISTIC)) for _ in range(2)]
-        await jobs.approve(proposed, members.files[M2])
-        await members.approve(running)
+        await jobs.approve(proposed, members.files[M2], accept=ACCEPT_UNMASKED)
+        await members.approve(running, ACCEPT_UNMASKED)
         await members.cluster.until(lambda: members.cluster[M2].up.backend.status()["job"] == running)
 
         await jobs.leave(proposed, "")
@@ -350,7 +351,7 @@ async def test_stopping_a_job_does_not_close_the_data_of_the_next_one(tmp_path, 
     async with tree_members(tmp_path) as members:
         first, second = [await members.propose(network_job(LOGISTIC)) for _ in range(2)]
         for id_ in (first, second):
-            await members.approve(id_)
+            await members.approve(id_, ACCEPT_UNMASKED)
 
         def rounds_of(id_):
             return training.job(state(members.cluster, "training"), bytes.fromhex(id_)).training_round
@@ -367,7 +368,7 @@ async def test_stopping_a_job_does_not_close_the_data_of_the_next_one(tmp_path, 
 @pytest.mark.parametrize(("terms", "is_stored"), [(network_job(LOGISTIC), True), (tree_job(rounds=500), False)])
 async def test_a_stopped_member_stores_a_stop_unless_the_job_needs_one_more_sum(tmp_path, terms, is_stored):
     async with tree_members(tmp_path) as members:
-        await members.approve(job := await members.propose(terms))
+        await members.approve(job := await members.propose(terms), ACCEPT_UNMASKED)
         folder = members.cluster[M1].folder
         await members.cluster.until(lambda: members.cluster[M1].up.backend.status()["job"] == job)
         await members.cluster.kill(M1)

@@ -9,6 +9,7 @@ from typing import Any
 
 import lepton
 from node.testing.cluster import Cluster
+from tests.tools.unmasked import ACCEPT_UNMASKED
 
 WAIT_S = 240
 
@@ -27,7 +28,7 @@ async def on_members(file: Path, data: Sequence[Path]) -> tuple[bytes, dict[str,
         for member, client, path in zip(cluster.running, clients, data, strict=True):
             if (await client.jobs.get(job.id))["recipe"]["model"]["kind"] == "program":
                 await client.programs.allow(job.id)
-            await client.jobs.approve(job.id, shutil.copy(path, member.folder.root))
+            await client.jobs.approve(job.id, shutil.copy(path, member.folder.root), accept=ACCEPT_UNMASKED)
 
         def summary() -> Mapping[str, Any]:
             return cluster.running[0].up.backend.jobs(job.transaction)[0]

@@ -12,6 +12,7 @@ import pytest
 from node.app.authoring.files.job_proposal import JobProposal
 from node.ledger.contracts.training import JobOptions, JobState, JobTerms, JobView
 from node.ledger.protocol import LATEST
+from tests.tools.unmasked import approve_unmasked
 
 ROUNDS = 3
 RECIPE = {
@@ -45,7 +46,7 @@ async def train(cluster):
         ages = [generator.randint(20, 80) for _ in range(400)]
         lines = [f"{number},{age},{int(age + generator.gauss(0, 10) > 50)}" for number, age in enumerate(ages)]
         member.folder.root.joinpath("rows.csv").write_text("\n".join(["number,age,ill", *lines]))
-        assert (await member.up.backend.approve(job, "rows.csv", "", b"", ())).accepted
+        assert (await approve_unmasked(member, job)).accepted
     await cluster.until(lambda: all(one.up.backend.jobs(job)[0]["state"] == "done" for one in cluster.running), 120)
     return job
 

@@ -106,7 +106,9 @@ class TreeMembers:
 
     async def approve(self, id_: str) -> None:
         """Approve a job at every member."""
-        await asyncio.gather(*(client.jobs.approve(id_, self.files[org]) for org, client in self.clients.items()))
+        await asyncio.gather(
+            *(client.jobs.approve(id_, self.files[org], accept=accept) for org, client in self.clients.items())
+        )
 
     async def ended(self, id_: str) -> Any:
         """Wait until every member has seen the job end, and return it as m1 shows it."""

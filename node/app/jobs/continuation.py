@@ -120,12 +120,12 @@ def with_masks_for(proposal: JobProposal, count_before: int, protocol: int, warn
     count, aggregation = len(terms.participants), options.aggregation
     if JobSpec.parse(terms.recipe).family.is_exact:
         return proposal
-    has_terms_for_masks = aggregation.bits != 8 and protocol >= AGGREGATION_SINCE
+    has_terms_for_masks = aggregation.bits != 8 and options.start_with is None and protocol >= AGGREGATION_SINCE
     if count_before < SECURE_MINIMUM <= count and has_terms_for_masks and not aggregation.is_robust:
         max_update = aggregation.max_update_billionths or round(MAX_UPDATE_DEFAULT * BILLION)
         bits = 32 if aggregation.bits == 24 else aggregation.bits
         aggregation = replace(aggregation, secure=True, bits=bits, max_update_billionths=max_update)
-        options = replace(options, aggregation=aggregation, start_with=None)
+        options = replace(options, aggregation=aggregation)
         warn(
             Message.finding(
                 "masks-added", "The new job has {count} participants, so its updates are masked.", count=count

@@ -17,6 +17,7 @@ from node.api import Member
 from node.app.authoring.drafts.flower import draft_flower
 from node.testing.processes import ProcessCluster
 from tests.external.flower.deployment import run_on_flower
+from tests.tools.unmasked import ACCEPT_UNMASKED
 
 pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(900)]
 
@@ -50,7 +51,7 @@ async def start_job(network, file, data, **terms):
     async def approve(org, member):
         (cluster.folder(org) / "data").mkdir(exist_ok=True)
         await member.programs.allow(proposed.id)
-        await member.jobs.approve(proposed.id, shutil.copy(data, cluster.folder(org) / "data"))
+        await member.jobs.approve(proposed.id, shutil.copy(data, cluster.folder(org) / "data"), accept=ACCEPT_UNMASKED)
 
     await asyncio.gather(*map(approve, ORGS, members))
     return proposed.id

@@ -12,6 +12,7 @@ from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
+from tests.tools.unmasked import approve_unmasked
 
 FAILING = """
 def loss(model, batch):
@@ -50,7 +51,7 @@ async def test_a_member_whose_training_fails_tells_its_owner_why_and_the_others_
         for member in cluster.running:
             write_rows(member)
             Programs(member.folder).allow(JobSpec.lenient(terms.recipe).program)
-            assert (await member.up.backend.approve(job, "rows.csv", "", b"")).accepted
+            assert (await approve_unmasked(member, job)).accepted
         troubles = set()
 
         def ended():

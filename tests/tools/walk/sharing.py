@@ -243,13 +243,16 @@ class SharingStory:
             refused=True, prints=["granted for the purpose 'heart research'"],
         )  # fmt: skip
         shell.run(PARTNER, "job", "withdraw", outside[:16])
-        proposed = shell.run(PARTNER, "job", "propose", self._job_file.name, "--rounds", str(ROUNDS), *orgs)
+        # Two must be able to go on without the third, which rules out masks.
+        terms = ("--rounds", str(ROUNDS), "--minimum", "2")
+        proposed = shell.run(PARTNER, "job", "propose", self._job_file.name, *terms, *orgs)
         for org in (STRANGER, CARER):
             self._at(proposed, org)
         self._job = job = proposed.transaction
-        shell.run(PARTNER, "job", "approve", job[:16], "--yes", "--dataset", f"{OWNER}/patients")
-        shell.run(CARER, "job", "approve", job[:16], "--yes", "--dataset", "patients")
-        shell.run(STRANGER, "job", "approve", job[:16], "--yes", "--data", "data/train.csv")
+        approval = ("job", "approve", job[:16], "--accept", "updates-unmasked", "--yes")
+        shell.run(PARTNER, *approval, "--dataset", f"{OWNER}/patients")
+        shell.run(CARER, *approval, "--dataset", "patients")
+        shell.run(STRANGER, *approval, "--data", "data/train.csv")
         shell.wait(lambda: self._shown()["training_round"] >= 3, "training round 3")
         shell.must("the training rounds run with all three", self._shown()["training_round"] >= 3)
 

@@ -63,4 +63,4 @@ def test_a_suspected_id_gets_a_warning_but_does_not_become_the_unit(tmp_path):
 
     assert (found.name, found.persons, found.rows, found.is_guess) == ("who", 90, ROWS, True)
     assert draft.persons is None
-    assert 'if they identify persons, the job needs unit = "who"' in draft.unit_notes[0]
+    assert 'if they identify persons, the job needs unit = "who"' in draft.findings(is_private=True)[0]
