@@ -15,6 +15,7 @@ import numpy as np
 from node.app.practice.plan import member_names, partition_rows, read_scenario
 from tests.bench.metrics import Metric
 from tests.bench.progress import progress
+from tests.tools.unmasked import NO_MASKS
 
 SEEDS = range(5)
 MEMBERS = 4
@@ -65,7 +66,7 @@ def _aucs(folder: Path, persons: int, seed: int) -> dict[str, float]:
     shares = partition_rows(scenario, member_names(scenario, None), folder / "shares", seed)
     variants = {"plain": {}} | {name: {"privacy": {"epsilon": 4, **unit}} for name, unit in UNITS.items()}
     return {
-        name: Federation(replace(scenario, settings=settings), shares, seed).run().auc
+        name: Federation(replace(scenario, settings=settings | NO_MASKS), shares, seed).run().auc
         for name, settings in variants.items()
     }
 

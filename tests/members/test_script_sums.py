@@ -15,6 +15,7 @@ from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
 from tests.members.test_scripts import SETTINGS, WAIT_S, finished, outputs, start
 from tests.tools.script_sums import SCRIPT, expected, write_site
+from tests.tools.unmasked import ACCEPT_UNMASKED
 
 pytestmark = pytest.mark.usefixtures("forked_programs")
 
@@ -61,6 +62,7 @@ async def start_until_paused(cluster, stack, job_file, paused, data):
             {**clients, "m3": await before_restart.enter_async_context(cluster["m3"].connect(say=print))},
             job,
             data,
+            ACCEPT_UNMASKED,
         )
         await cluster.until(lambda: "reached" in paused, WAIT_S)
     await cluster.kill("m3")
@@ -142,10 +144,14 @@ async def test_the_sums_wait_for_a_member_that_round_0_has_dropped(job_file):
         job = await clients["m1"].jobs.propose(job_file, participants=ORGS, minimum=2, deadline_ms=5000)
         async with AsyncExitStack() as before_restart:
             await start(
-                cluster, {"m3": await before_restart.enter_async_context(cluster["m3"].connect(say=print))}, job, data
+                cluster,
+                {"m3": await before_restart.enter_async_context(cluster["m3"].connect(say=print))},
+                job,
+                data,
+                ACCEPT_UNMASKED,
             )
         await cluster.kill("m3")
-        await start(cluster, clients, job, data)
+        await start(cluster, clients, job, data, ACCEPT_UNMASKED)
         first = cluster["m1"]
         await cluster.until(lambda: on_ledger(first, job).current.phase is training.Phase.PREPARING, WAIT_S)
         await cluster.until(lambda: first.up.training.awaited(on_ledger(first, job)) == ("m3",), WAIT_S)

@@ -26,10 +26,10 @@ def outputs(member, job):
     return member.folder.outputs / job.id[:16]
 
 
-async def start(cluster, clients, job, data):
+async def start(cluster, clients, job, data, accept=()):
     for org, client in clients.items():
         await client.programs.allow(job.id)
-        await client.jobs.approve(job.id, data[org])
+        await client.jobs.approve(job.id, data[org], accept=accept)
 
 
 async def finished(cluster, job):

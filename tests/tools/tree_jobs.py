@@ -104,7 +104,7 @@ class TreeMembers:
         await self.cluster.until_height(outcome.height)
         return outcome.transaction.hex()
 
-    async def approve(self, id_: str) -> None:
+    async def approve(self, id_: str, accept=()) -> None:
         """Approve a job at every member."""
         await asyncio.gather(
             *(client.jobs.approve(id_, self.files[org], accept=accept) for org, client in self.clients.items())
