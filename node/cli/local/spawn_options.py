@@ -53,7 +53,7 @@ Secure = Annotated[
     typer.Option(
         "--secure/--no-secure",
         help="Use secure aggregation, so that members see only the sum of the updates. Default: the job file's "
-        "setting; in built-in scenarios, on with four or more members and FedAvg.",
+        "setting, or on with three or more members and FedAvg.",
         show_default=False,
     ),
 ]
