@@ -174,13 +174,13 @@ def _batches(
         doubts = _swallowed_rows(table, numbers, separator) if has_breaks else {}
         if not doubts and b'\\"' in rows and re.search(rb'\\"\w', rows):
             doubts[""] = Message.finding(
-                "quotes-escaped", 'text may be misread: the file has \\" for a quote, not two quotes'
+                "quotes-escaped", 'text may be misread: the file has \\" for a quote, where CSV needs two quotes'
             )
         yield Batch(numbers, table, broken.drain(), bytes_read, doubts=doubts)
 
 
 def _swallowed_rows(table: pa.RecordBatch, numbers: Numbers, separator: str) -> dict[str, str]:
-    """A finding if a cell begins with the rest of a row and ends with the start of another, as between two stray quotes.
+    """A finding if a cell begins with the rest of a row and ends with the start of another, as between stray quotes.
 
     Such a file is valid CSV, so the user may accept it.
     """

@@ -76,7 +76,7 @@ async def test_an_opt_out_in_a_hidden_row_stops_the_use_of_the_workbook(tmp_path
         later = write_sheet(tmp_path / "later.xlsx", rows[:-1], hidden=[2, 3])
         await member.data.add(workbook, "rows", read_as=["visible-rows"], **DESCRIPTION)
         approved = await net.propose()
-        await net.approve("m1", "data/rows.xlsx")
+        await net.approve("m1", "data/rows.xlsx", read_as=("all-rows",))
 
         excluded = await member.data.exclude("rows", column="id", ids=["000"])
 

@@ -29,8 +29,7 @@ COMMANDS = (
     "stats table1 late --data {table}",
     "model predict --model model.safetensors --data {table} --out out.csv",
     "model evaluate --model model.safetensors --data {table}",
-    "model features --model model.safetensors --data {table} --out out.csv",
-    "model finetune --model model.safetensors --data {table} --out out.safetensors",
+    "model features --model model.safetensors --data {table} --out out.parquet",
     "job approve {job} {choice} --yes",
     "study approve {study} {choice} --yes",
 )
@@ -48,7 +47,7 @@ class Desk:
         return await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(self.root), *line.split()])
 
     async def prepare(self, member):
-        train(self.root, "binary", "logistic")
+        train(self.root, "binary")
         for kind, options in (("schema", ""), ("job", "--label late"), ("study", "")):
             drafted = await self.run(f"{kind} new rows.csv {options} --out {kind}.toml")
             assert drafted.exit_code == 0, drafted.exception
@@ -64,7 +63,7 @@ class Desk:
             result = await self.run(command.format(**self.proposals, **fields))
             is_stopped = isinstance(result.exception, ExplainedError)
             if not is_stopped or remedy not in {each.value for each in result.exception.message.remedies}:
-                outcomes[command] = (result.exception, result.output)
+                outcomes[command] = repr(result.exception)
             for written in self.root.glob("out.*"):
                 outcomes[command] = f"wrote {written.name}"
                 written.unlink()

@@ -84,6 +84,6 @@ async def test_a_study_keeps_its_rows_and_only_their_owner_is_warned(monkeypatch
         assert sum("it has 59 rows of data, but 60 are read" in note for note in own) == 1
         assert foreign == []
         await net.propose(amends=study)
-        amended = codes((await net.approve("m1", "", read_as=("visible-rows",))).notes)
+        amended = codes((await net.approve("m1", "", read_as=("visible-rows",), accept=["other-rows-of-sheet"])).notes)
         assert amended >= {"other-rows-of-sheet", "totals-skipped"}
         assert not amended & WARNINGS
