@@ -216,7 +216,7 @@ def test_each_embedding_table_is_declared_once(tmp_path):
     data = write(tmp_path, CUSTOMERS, sites=2)
     sites = [tmp_path / "0", tmp_path / "1"]
     products = "shared-table:products.weight"
-    with pytest.raises(FindingError, match="table customers.weight, which is not declared") as stop:
+    with pytest.raises(FindingError, match=r"table customers\.weight, which is not declared") as stop:
         lepton.simulate(tmp_path / "train.py", sites, accept=[products], quiet=True)
     write(tmp_path, CUSTOMERS.replace("examples=64", 'examples=64, exclude="customers.*"'))
 

@@ -48,11 +48,11 @@ def test_trees_are_scored_on_all_rows(tmp_path):
 
 
 @pytest.mark.usefixtures("forked_programs")
-def test_a_kept_module_is_reported_as_not_matching_the_model(tmp_path):
+def test_a_kept_module_that_is_untrained_here_stops_the_evaluation(tmp_path):
     script = SCRIPT.replace("examples=split,", 'examples=split, keep=torch.nn.Linear(1, 1), end_with="best",')
 
-    with pytest.warns(UserWarning, match="even if the best model is from an earlier one"):
-        model = trained_script(tmp_path, script)
+    model = trained_script(tmp_path, script)
+
     with pytest.raises(FindingError, match="`keep` are untrained here"):
         lepton.simulate(model, write_examples(tmp_path / "east.pt", 20, 1), quiet=True)
 

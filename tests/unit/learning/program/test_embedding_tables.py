@@ -7,7 +7,6 @@ import torch
 from torch import nn
 
 from node.base.findings.acceptance import acceptance_of
-from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.learning.program.embedding_tables import (
     bare_parameters,
@@ -107,6 +106,6 @@ def test_a_program_is_proposed_and_approved_only_with_its_tables_declared(tmp_pa
     with pytest.raises(LearnerError, match="embedding table offsets, which is not declared"):
         build_start_file(partly, is_proposal=True)
 
-    assert [acceptance_of(Message(note)) for note in table_findings(partly)] == ["shared-table:offsets"]
+    assert [acceptance_of(note) for note in table_findings(partly)] == ["shared-table:offsets"]
     assert table_findings(fully) == []
     assert build_start_file(fully, is_proposal=True)
