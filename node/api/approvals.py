@@ -179,6 +179,10 @@ class Approvals:
             from node.api.permits import confirm_as_second
 
             return run_in_thread(lambda: confirm_as_second(self._session, decision.subject))
+        if decision.kind == "acceptance":
+            from node.api.oversight.late_acceptance import accept_findings
+
+            return run_in_thread(lambda: accept_findings(self._session, decision.subject))
         if decision.kind == "query":
             return client.approve_query(id_)
         if decision.kind == "linkage":

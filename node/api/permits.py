@@ -10,6 +10,7 @@ from typing import Final
 from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
+from node.api.oversight.late_acceptance import accept_findings
 from node.api.oversight.permit_confirmation import Confirmation, prepare
 from node.api.oversight.permit_notes import changed_work, reach_of, work_users
 from node.api.oversight.permit_text import details_of, one_line, summary_of
@@ -209,6 +210,23 @@ class Permits:
                 await require_sandbox(self._session)
             self._session.confirm(prepared.question)
             return await run_in_thread(lambda: prepared.store(self._folder, self._session.settings.approvals.people))
+
+    async def accept(self, permit: str, *, accept: Sequence[str] = (), comment: str = "") -> Outcome:
+        """Let a running job go on despite the findings that hold back this member's updates.
+
+        With `[approvals] people = 2`, it takes effect after `approvals.confirm` by a second person.
+
+        Args:
+            permit: The job's id, which is also that of its permit.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
+            comment: A comment for this member's audit trail and its second approver.
+
+        Raises:
+            FindingError: `accept` lacks a finding that holds the updates. The error explains it.
+        """
+        with accepting(accept), commenting(comment):
+            permits = await run_in_thread(lambda: self._with_id(permit))
+            return await run_in_thread(lambda: accept_findings(self._session, permits[0].name.id))
 
     @contextmanager
     def _view(self) -> Iterator[_View]:

@@ -13,6 +13,7 @@ from starlette.requests import Request
 from node.api import InvalidArgument, Member
 from node.api.reviews.job import job_review
 from node.api.shapes import Job, ModelVersion
+from node.app.consent.entries.holds import HELD_CODE
 from node.app.consent.lifecycle.environments import environment_names
 from node.app.folder.settings import Folder
 from node.app.jobs.protections import TOPICS, describe
@@ -71,6 +72,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
     notes = list(dict.fromkeys([*job["notes"], *(status["notes"] if is_worked_on else ())]))
     notes = await visible_notes(member, request, job["id"], notes)
     approval = await _approval(member, request, job, org) if can("jobs.approve") else None
+    failure = status["failing_jobs"].get(job["id"], "")
+    is_held = has_code(failure, HELD_CODE)
     has_result = job["state"] not in ("preparing", "training") and job["model_path"] is not None
     predicts = has_result and not spec.family.owns_loop and can("models.predict_here")
     return PageData(
@@ -120,7 +123,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "offline": offline_members(status),
             # Logs, errors and notes may quote the member's data.
             "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if can("jobs.logs") else [],
-            "trouble": status["trouble"] if is_worked_on and can("jobs.logs") else "",
+            "trouble": status["trouble"] if is_worked_on and can("jobs.logs") and not is_held else "",
+            "held": failure if is_held and can("permits.accept") else "",
             "notes": [note for note in notes if not has_code(note, MISSED_CODE)],
         },
         is_assigned=is_own,

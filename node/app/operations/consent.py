@@ -76,6 +76,19 @@ ROWS: Final = (
         commands=("permit confirm",),
     ),
     Operation(
+        "permits.accept",
+        APPROVER,
+        "records",
+        Method(
+            "Let a running job go on despite the findings that hold back this member's updates.",
+            "Outcome",
+            {"permit": Id},
+            {"accept": Accept, "comment": Text},
+        ),
+        has_form=True,
+        commands=("permit accept",),
+    ),
+    Operation(
         "privacy.charge_summary",
         APPROVER,
         "ledger",

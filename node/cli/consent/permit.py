@@ -115,6 +115,29 @@ def confirm(
     )
 
 
+@commands.command("accept")
+def accept_findings(
+    context: typer.Context,
+    job: Annotated[str, typer.Argument(help="The id of the job, which is also that of its permit, or a prefix of it.")],
+    accept: Accept = None,
+    comment: Comment = "",
+    json: Json = False,
+) -> None:
+    """Let a running job go on despite a finding that holds back your updates.
+
+    Without --accept, it explains the findings, and a terminal asks whether to accept them.
+
+    Example: lepton permit accept 3f9a --accept model-unchanged
+    """
+    done = f"Accepted. This member takes part in job {job[:12]} again."
+    publish(
+        context.obj,
+        lambda member: member.permits.accept(job, accept=accept or (), comment=comment),
+        json=json,
+        done=done,
+    )
+
+
 def _print_permits(title: str, permits: Sequence[PermitSummary], *, with_state: bool = False) -> None:
     """Without the columns that are empty."""
     rows = [

@@ -1,6 +1,6 @@
 """What the training engine asks before it uses this member's rows, or lets anything out that is derived from them."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -44,6 +44,10 @@ class Releases(Protocol):
 
     async def claim_files(self, job: JobView) -> None:
         """Before any work or file for the job. It checks the job's terms, and its study's as they are at the call."""
+        ...
+
+    async def hold_for(self, job: JobView, notes: Sequence[str]) -> str | None:
+        """Record the findings of a round that stop the job here. Returns why its update must wait, if it must."""
         ...
 
     def is_purged(self, job: Digest) -> bool:

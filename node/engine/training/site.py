@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
@@ -61,6 +61,8 @@ class LocalSite:
     step: Step
     seed: bytes
     """The secret of the input that this step makes."""
+    warnings: list[str] = field(default_factory=list)
+    """Those that the algorithm has given in this step."""
 
     @property
     def org(self) -> OrgId:
@@ -120,6 +122,7 @@ class LocalSite:
         self.services.log(line)
 
     def warn(self, notes: Sequence[str]) -> None:
+        self.warnings.extend(notes)
         if notes:
             number = self.step.record.training_round
             self.report.on_warnings(self.step.job.id, [Message(f"Round {number}: ", note) for note in notes])

@@ -17,6 +17,8 @@ Invariants:
   early update for a base that the round did not get was never served, and may be replaced.
 - A member has on disk every model that it has reported. It may train on the copy in memory while a large model is
   being written, but a commitment also reports its base, so it waits until that file is synced.
+- An update is discarded if its round has a finding that stops the job. The engine then leaves the job alone, as if this
+  member were offline, until the finding is accepted.
 - Errors stay at their member, because they may quote rows. The ledger gets only a fixed reason.
 
 What a failure discards:
@@ -180,6 +182,9 @@ class Trainer:
         algorithm = self._services.algorithm(step.job)
         _check_weights([algorithm.weight(org) for org in step.record.cohort])
         contribution = await self._contribute_with_retries(base.state, site)
+        # Before the update is stored, because a restart would send a stored one.
+        if (why := await self._services.releases.hold_for(step.job, site.warnings)) is not None:
+            raise LearnerError(why)
         await self._until_synced(step, base)
         weight = algorithm.weight(self._services.org)
         async with Heartbeat("storing its update", step.watch, self._services.clock):

@@ -1,6 +1,7 @@
 """Asks the gate before each input to a job or query, and records it in the journal."""
 
 import asyncio
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -8,6 +9,7 @@ from typing import Final
 from node.analytics.errors import Rule
 from node.app.consent.entries.approvals import find_options, has_other_approval, has_other_terms, terms_of
 from node.app.consent.entries.deadlines import storage_entries
+from node.app.consent.entries.holds import hold_entries, why_held
 from node.app.consent.entries.job_claims import claim, has_proposed
 from node.app.consent.entries.job_permits import job_status, job_use, query_permit, why_not_job
 from node.app.consent.entries.job_slots import (
@@ -175,6 +177,18 @@ class JobGate:
             _raise_for(Refusal.OTHER_TERMS)
         if any(storage_entries(job, study, self.gate.journal.read())):
             await asyncio.to_thread(self.gate.journal.reconcile, partial(storage_entries, job, study))
+
+    async def hold_for(self, job: JobView, notes: Sequence[str]) -> str | None:
+        def decide(journal: Journal) -> list[Release]:
+            return hold_entries(journal, job.id, notes)
+
+        if decide(self.gate.journal.read()):
+            await asyncio.to_thread(self.gate.journal.reconcile, decide)
+        return self.why_held(job)
+
+    def why_held(self, job: JobView) -> str | None:
+        """Why a finding holds back this member's updates; None if none does. Raises `OSError`."""
+        return why_held(self.gate.journal.read(), job.id)
 
     def is_purged(self, job: Digest) -> bool:
         return is_purged(self.gate.journal.read(), job)

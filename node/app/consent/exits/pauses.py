@@ -80,6 +80,9 @@ class ConsentGate:
         if refusal is Refusal.STOPPED or refusal is Refusal.EXPIRED:
             # A withdrawal that is on its way tells the ledger itself.
             return Stop(refusal.value, is_reported=not self.pending.stored)
+        if (held := self.jobs.why_held(job)) is not None:
+            # The others see only an absence. A report could end a job that needs this member before anyone accepts.
+            return Stop(held, is_reported=False)
         return None
 
     def why_not_task(self, id_: Digest, task: Task) -> str | None:

@@ -16,6 +16,7 @@ from node.app.consent.entries.approvals import (
     name_of,
 )
 from node.app.consent.entries.deadlines import deadline_entries
+from node.app.consent.entries.holds import watch_entries
 from node.app.consent.entries.job_slots import pinned_ids
 from node.app.consent.entries.query_keys import requires_signed_keys
 from node.app.consent.lifecycle.in_progress import later_stops, require_not_stopped
@@ -74,7 +75,9 @@ def keep_approval(
                 Message.of("nothing was approved: {reason}; see: {lepton permit list}", reason=refusal.value)
             )
         require_not_stopped(journal, permit, later_stops())
-        entries = [permit] if complete is None else complete(journal, permit)
+        entries: list[Entry] = [permit] if complete is None else complete(journal, permit)
+        if isinstance(shown, JobView):
+            entries += watch_entries(journal, shown)
         return [*_ended_queries(journal, permit.name), *deadline_entries(journal, shown), *entries]
 
     journal_of(folder).update(decide)

@@ -15,6 +15,7 @@ from node.core.permits.slots.facts import (
     AcceptedSlot,
     DeadlineSlot,
     FingerprintSlot,
+    FoundSlot,
     NumberSlot,
     OutsideSlot,
     ProposalSlot,
@@ -22,6 +23,7 @@ from node.core.permits.slots.facts import (
     QueryDeadlineSlot,
     TablesSlot,
     TotalSlot,
+    WatchedSlot,
 )
 from node.core.permits.slots.jobs import (
     CommitmentSlot,
@@ -49,6 +51,7 @@ __all__ = [
     "FetchSlot",
     "FilesSlot",
     "FingerprintSlot",
+    "FoundSlot",
     "InputSlot",
     "JobKeySlot",
     "LinkageSlot",
@@ -67,5 +70,6 @@ __all__ = [
     "TaskSlot",
     "TaskVersionSlot",
     "TotalSlot",
+    "WatchedSlot",
     "parse_slot",
 ]

@@ -109,6 +109,29 @@ class AcceptedSlot(Slot):
 
 
 @dataclass(frozen=True, slots=True)
+class WatchedSlot(Slot):
+    """Marks a job whose updates are held back if a round has a finding that nobody has accepted."""
+
+    KEY = "job {job} is watched"
+    DESCRIPTION = "the checks of the rounds of job {job:.8}"
+    HAS_LEFT = False
+
+    job: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class FoundSlot(Slot):
+    """Marks a finding that has arisen in a round of such a job."""
+
+    KEY = "job {job} found {code}"
+    DESCRIPTION = "the finding {code} in job {job:.8}"
+    HAS_LEFT = False
+
+    job: bytes
+    code: str
+
+
+@dataclass(frozen=True, slots=True)
 class TotalSlot(Slot):
     """Raises an account to the total that another record shows."""
 
