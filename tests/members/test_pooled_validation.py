@@ -96,7 +96,7 @@ def test_a_script_that_ends_with_another_model_than_the_result_is_warned(sites, 
 
     result = lepton.simulate("train.py", data=[f"{site}.pt" for site in SITES])
 
-    assert f"warning: the job's result is round {result.best.round}'s model" in "".join(capfd.readouterr())
+    assert f"lepton: the job's result is round {result.best.round}'s model" in "".join(capfd.readouterr())
 
 
 @pytest.mark.usefixtures("forked_programs")

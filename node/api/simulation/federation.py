@@ -19,7 +19,7 @@ from node.api.simulation.result import RoundScores, Scores, SiteShare
 from node.api.simulation.sites import SimulatedSite
 from node.app.jobs.proposal import for_ledger
 from node.base.crypto import exchange_public_key
-from node.base.messages import Message, has_code, is_warning
+from node.base.messages import Message, has_code
 from node.base.ml.ports import LearnerError
 from node.base.ml.precision import CLIPPED_CODE
 from node.base.types import Digest, PublicKey
@@ -32,6 +32,7 @@ from node.engine.training.algorithms.script_sums import FIRST_STATE, ScriptSums
 from node.engine.training.boosting_log import BoostingLog, BoostingProgress, read_forest
 from node.engine.training.report import result_warning
 from node.engine.training.retention import SELECTION_DELAY
+from node.learning.data.range_errors import range_findings
 from node.learning.metrics.errors import own_metrics, standard_error
 from node.learning.spec.class_lists import as_stopping
 from node.learning.spec.privacy import delta_warnings
@@ -108,7 +109,7 @@ class Federation:
         noted: dict[str, list[str]] = {}
         for site in self._sites:
             with blaming(site, "to load its data"):
-                for note in filter(None, await self._approve(site)):
+                for note in await self._approve(site):
                     noted.setdefault(note, []).append(site.org)
         for note, names in noted.items():
             where = "all sites" if 1 < len(names) == len(self._sites) else ", ".join(names)
@@ -202,20 +203,26 @@ class Federation:
             statistics = await site.learner.review(JOB, job.terms.recipe, data.path, data.read_as)
         else:
             statistics = await algorithm_of(job, site.learner).statistics(data.path)
+        if statistics.suspected_codes:
+            raise SimulationError(
+                Message.error(
+                    "codes-undecided",
+                    "{site} could not approve the job yet: {codes}",
+                    site=site.org,
+                    codes=statistics.suspected_codes,
+                )
+            )
         approval = training.Approve(JOB, _ROOT, statistics.rows)
         if job.aggregation.secure:
             key = PublicKey(exchange_public_key(site.secret("job key")))
             self._contract.call(site.org, "approve-secure", training.ApproveSecure(approval, key))
         else:
             self._contract.call(site.org, "approve", approval)
-        outside = [f"column {name}: {reason}" for name, reason in statistics.outside.items()]
         warnings = delta_warnings(job.terms.recipe, statistics.rows)
         # These tell a member what it agrees to, whatever its data.
         routine = (OWN_COUNTS_NOTE, *waived_protections(self._job.spec.recipe))
         notes = [as_stopping(note) for note in statistics.notes if note not in routine]
-        if not self._job.request.data:
-            notes = [note for note in notes if not is_warning(note)]
-        return [statistics.suspected_codes, *outside, *statistics.reading, *notes, *warnings]
+        return [*range_findings(statistics.outside), *statistics.reading, *notes, *warnings]
 
     async def _commit(self, site: SimulatedSite, job: JobView, record: TrainingRound) -> CommittedUpdate | None:
         """Have the site evaluate the base model and train. The evaluation round has no update."""

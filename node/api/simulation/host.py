@@ -102,7 +102,8 @@ def _simulate(request: Request) -> Simulation | SimulationError:
     report.ratios(federation.view, (evaluation for site in sites for evaluation in site.evaluations.values()))
     written = (path for site in sites for path in site.outputs.rglob("*") if path.is_file() and not path.is_symlink())
     if outputs is None and (example := next(written, None)) is not None:
-        report.note(f"Discarded the sites' files, such as {example.name}. To keep them, add --outputs DIR.")
+        template = "Discarded the sites' files, such as {name}. To keep them, add {--outputs DIR}."
+        report.note(Message.finding("simulated-files-discarded", template, name=example.name))
     model, baselines, trimmed = file.read_bytes(), None, federation.view.aggregation.max_byzantine
     if request.out is not None:
         export(job, model, best.round, sites[0], request.out, report.note)

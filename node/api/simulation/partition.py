@@ -14,7 +14,6 @@ import numpy as np
 import pyarrow as pa
 
 from node.api.simulation.request import Request, SimulationError
-from node.app.authoring.drafts.placeholder_data import write_placeholder_data
 from node.base.limits import PARTICIPANTS_MAX
 from node.base.messages import Message, is_warning
 from node.base.parquet_folders import is_table_path, suffix_of_pieces
@@ -22,6 +21,7 @@ from node.base.read_hints import describe_inapplicable, hints_for_copy
 from node.base.table_formats import table_stem, why_unreadable
 from node.base.types import is_org_id
 from node.learning.data.dealing import deal_table
+from node.learning.data.placeholder_data import write_placeholder_data
 from node.learning.data.split import write_table
 from node.learning.data.table import read_table, required_columns
 from node.learning.spec.columns import Survival

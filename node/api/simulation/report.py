@@ -36,13 +36,13 @@ class Report:
         if any(has_code(note, "label-excluded") for note in self.notes):
             say("As in a job, these counts and weights include the rows of excluded labels, which do not train.")
         if view.aggregation.secure and not view.exact:
-            self.note("Secure aggregation clips and dithers updates as in a job. Masks cancel, and are skipped.")
+            self._protection("Secure aggregation clips and dithers updates as in a job. Masks cancel, and are skipped.")
         if view.options.rotates:
-            self.note(f"As in a job, updates are rounded to {view.aggregation.bits} bits after the first round.")
+            self._protection(f"As in a job, updates are rounded to {view.aggregation.bits} bits after the first round.")
         if view.is_pooled:
             say("Scores are means over the sites, weighted by their validation examples.")
         if view.aggregation.is_robust:
-            self.note("The robust rule applies as in a job. All sites are honest. Mean scores are trimmed too.")
+            self._protection("The robust rule applies as in a job. All sites are honest. Mean scores are trimmed too.")
         if view.privacy_cost is not None:
             self.note("The noise is real and new in each run. No budget is charged, and the scores are not private.")
 
@@ -104,21 +104,27 @@ class Report:
         elif view.exact or view.privacy_cost is not None:
             return
         elif view.best is None and view.is_pooled:
-            self.note(
+            self._selection(
                 f"The result is the last model, because the sites would send no scores: that takes {REPORTED_ROWS_MIN} "
                 "validation examples in total."
             )
         elif view.is_pooled:
             return
         elif view.best is None:
-            self.note(
+            self._selection(
                 f"The result is the last model, because no site would publish a score: that takes {REPORTED_ROWS_MIN} "
                 f"validation rows, and in a table {REPORTED_CLASS_ROWS_MIN} of each class." + advice,
             )
         elif best.score is None:
             self.note(f"The result has no score: {job.spec.selection.name} is undefined for it.")
         elif best.score != scored[top := (max if job.spec.selection.maximize else min)(scored, key=scored.__getitem__)]:
-            self.note(f"Round {top} scores best, but a job selects by the rounded scores that its sites publish.")
+            self._selection(f"Round {top} scores best, but a job selects by the rounded scores that its sites publish.")
+
+    def _protection(self, text: str) -> None:
+        self.note(Message.finding("simulated-protection", "{text}", text=text))
+
+    def _selection(self, text: str) -> None:
+        self.note(Message.finding("simulated-selection", "{text}", text=text))
 
 
 def _scored_in_some_rounds(rounds: list[RoundScores]) -> list[str]:

@@ -14,7 +14,7 @@ from node.api.simulation.partition import SiteData
 from node.api.simulation.processes import end_process, reserve_script_process, run_in, start_process
 from node.api.simulation.separation import Separation, as_prefix
 from node.base.buffers.views import Buffer
-from node.base.messages import Message, has_code, is_warning
+from node.base.messages import Message, has_code, is_detail, is_warning
 from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LearnerError
 from node.base.ml.vectors import vector_in
@@ -238,5 +238,5 @@ class SimulatedSite:
                 self._warned.add(code)
         # A warning would repeat in every round.
         lines = [Message(f"round {self.training_round}: ", note) for note in notes if note not in self._warned]
-        self._warned.update(filter(is_warning, notes))
+        self._warned.update(note for note in notes if is_warning(note) or is_detail(note))
         self.warnings += [line for line in lines if line not in self.warnings]

@@ -8,9 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from node.app.authoring.drafts.placeholder_data import write_placeholder_data
 from node.app.practice.plan import Scenario, read_scenario
 from node.app.practice.processes import ClusterError
+from node.learning.data.placeholder_data import write_placeholder_data
 
 MEMBERS: Final = 4
 

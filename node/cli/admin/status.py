@@ -8,7 +8,7 @@ from rich.table import Table
 from node.app.admin.daemon_status import DaemonInfo, PeerInfo, daemon_info
 from node.app.jobs.progress import pooled_losses
 from node.app.text.units import counted
-from node.base.messages import Message
+from node.base.messages import Message, is_detail
 from node.cli.basics import Json, console, print_json, progress_lines, sanitize, suggest
 from node.cli.daemon import call_daemon, remote_status
 from node.cli.findings import finding_rows
@@ -109,7 +109,8 @@ def _activity_rows(status: Status, daemon: DaemonInfo) -> list[Row]:
         if working := progress_lines(status):
             rows.append(("progress", "\n".join(working)))
     job_id = (status["worked_on"] or "")[:16]
-    rows += [("note", sanitize(f"job {job_id}: {note}")) for note in status["notes"]]
+    notes = [note for note in status["notes"] if is_verbose() or not is_detail(note)]
+    rows += [("note", sanitize(f"job {job_id}: {note}")) for note in notes]
     rows += [
         ("pending", f"{each['what']}: in force here, not on the ledger yet") for each in status.get("withdrawals", ())
     ]

@@ -6,8 +6,9 @@ from itertools import groupby
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.text.member_lists import offline_members, some_of
 from node.app.text.units import counted
-from node.base.messages import as_note
+from node.base.messages import as_note, is_detail
 from node.cli.basics import stopped_here, suggest
+from node.cli.verbose import is_verbose
 from node.edge.rpc.shapes import Job, JobSummary, Status
 
 UPGRADE_ADVICE = (
@@ -36,7 +37,7 @@ class Notices:
             if first > self._last_unused + 1:
                 notes.append(f"Your rows were not used in training round {first}.")
             self._last_unused = max(self._last_unused, last)
-        messages = [as_note(note) for note in dict.fromkeys(notes)]
+        messages = [as_note(note) for note in dict.fromkeys(notes) if is_verbose() or not is_detail(note)]
         if reason := status["failing_jobs"].get(job["id"]):
             messages.append(f"This member cannot train: {reason}")
         messages += false_sums(job)

@@ -7,7 +7,7 @@ from node.app.jobs.progress import reason_of, round_count
 from node.app.jobs.selection import has_run_out_of_patience
 from node.app.text.member_lists import offline_members, some_of
 from node.app.text.units import counted
-from node.base.messages import as_note, has_code, is_warning
+from node.base.messages import as_note, has_code, is_detail, is_warning
 from node.cli.basics import suggest, suggested
 from node.cli.jobs import status as notices
 from node.cli.jobs.metrics import DIFFERENT_SCORERS, has_different_scorers
@@ -107,5 +107,7 @@ def _notes(job: Job, status: Status) -> list[str]:
     urgent += _comparability_notes(job)
     latest_absence = [note for note in job["notes"] if has_code(note, MISSED_CODE)][-1:]
     notes = [note for note in (*job["notes"], notices.unused_rows(job)) if note and note not in latest_absence]
+    # The terms that `--verbose` adds list the details.
+    notes = [note for note in notes if not is_detail(note)]
     notes.sort(key=lambda note: not is_warning(note))
     return [*urgent, *map(as_note, notes)]

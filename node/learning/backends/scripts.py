@@ -10,7 +10,7 @@ from typing import Final, cast
 import numpy as np
 
 from node.base.buffers.views import Buffer
-from node.base.messages import has_code, is_warning
+from node.base.messages import Message, has_code, is_detail, is_warning
 from node.base.ml.ports import LOCAL_BYTES_MAX, LearnerError
 from node.learning.backends.interface import Contribution, DryRun, LocalJob, Model, Source, Step, Summary
 from node.learning.backends.networks import NetworkBackend, NetworkData
@@ -84,7 +84,7 @@ class ScriptBackend(NetworkBackend):
 
     def dry_run(self, job: LocalJob, test: Rows, max_update: float | None, published_rows: int) -> DryRun:
         run = super().dry_run(job, test, max_update, published_rows)
-        shown = [note for note in site.warnings if is_warning(note) or has_code(note, GRADIENTS_CLIPPED_CODE)]
+        shown = [note for note in site.warnings if _is_shown(note) and note not in site.sums.notes]
         on_model = (*site.notes, *class_findings(site.class_difference))
         return replace(run, notes=(*site.sums.notes, *on_model, *run.notes, *shown))
 
@@ -129,7 +129,8 @@ class ScriptBackend(NetworkBackend):
         # A script that knows of evaluations may validate on its training examples too.
         knows_evaluations = isinstance(recipe.model, Program) and "is_evaluation" in recipe.model.source
         if not own.all() and not knows_evaluations:
-            note("the script evaluates only the part of this data that it uses for validation")
+            template = "the script evaluates only the part of this data that it uses for validation"
+            note(Message.finding("validation-part-scored", template))
         return rows.part(np.flatnonzero(own))
 
     def export(self, target: Feature, file: Buffer, sample: Path | None) -> bytes:
@@ -141,6 +142,11 @@ class ScriptBackend(NetworkBackend):
         model = load(preprocessing, parameters)
         state: bytes | None = variables_of(preprocessing.recipe)["script"].state_dict(model)
         return state or b""
+
+
+def _is_shown(note: str) -> bool:
+    """Whether a dry run reports this note of its last round."""
+    return is_warning(note) or is_detail(note) or has_code(note, GRADIENTS_CLIPPED_CODE)
 
 
 @lru_cache(maxsize=1)

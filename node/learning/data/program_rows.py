@@ -6,6 +6,7 @@ from pathlib import Path
 from node.base.messages import Message
 from node.base.sandbox.data_watch import watch_opens
 from node.learning.data.loading import load_rows
+from node.learning.data.placeholder_data import is_placeholder_data
 from node.learning.data.rows import Rows
 from node.learning.program.instance import restart_program
 from node.learning.spec.recipe import Recipe
@@ -19,7 +20,7 @@ def read_program_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
     # `load_data` may set globals that `build_model` reads, so discard any model that was built before this call.
     restart_program()
     # Other programs may read lazily. These must have seen their data, because they count it.
-    if not recipe.family.owns_loop or path in _opened:
+    if not recipe.family.owns_loop or path in _opened or is_placeholder_data(path):
         return load_rows(recipe, path, labelled=labelled)
     with watch_opens(path) as is_unopened:
         rows = load_rows(recipe, path, labelled=labelled)

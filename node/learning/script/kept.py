@@ -1,4 +1,4 @@
-"""Saves and restores what a script lists in `rounds(keep=...)`.
+"""Saves and restores what a script lists in `rounds(keep=...)`, and a privacy accountant that it has not listed.
 
 The daemon stores the bytes without reading them, and returns them only to the program that made them. So unpickling
 them here, in that program's own process, gives it nothing that it doesn't have.
@@ -20,12 +20,15 @@ from node.learning.script.environment import ScriptError
 
 ACCOUNTANT_RESET: Final = Message.finding(
     "accountant-reset",
-    "the script has started again with an empty privacy accountant, so the ε that it reports lacks this member's "
-    "earlier rounds, and is too small. Pass it to lepton.rounds, as in keep=[engine.accountant].",
+    "the script has started again with empty privacy accountants, so the ε that it reports lacks this member's "
+    "earlier rounds, and is too small. Pass each to lepton.rounds, as in keep=[first.accountant, second.accountant].",
+)
+ACCOUNTANT_RESTORED: Final = Message.finding(
+    "accountant-restored", "restored the script's privacy accountant, so that its ε includes the earlier rounds"
 )
 ACCOUNTANT_NOT_RESTORED: Final = Message.finding(
     "accountant-not-restored",
-    "this member has no saved state for the privacy accountant in `keep`. If it trained earlier rounds of this model, "
+    "this member has no saved state for the script's privacy accountant. If it trained earlier rounds of this model, "
     "such as in a job whose files it has since deleted, the script's ε lacks them, and is too small.",
 )
 MODULES_OF_LAST_ROUND: Final = Message.finding(
@@ -58,6 +61,10 @@ class KeptState:
                     "`keep` takes objects with state_dict and load_state_dict, such as [optimizer, scheduler], "
                     f"got {type(one).__name__}."
                 )
+        unlisted = [one for one in _accountants() if all(one is not listed for listed in self._objects)]
+        # Several could not be told apart after a restart.
+        self._accountant = unlisted[0] if len(unlisted) == 1 else None
+        self._restored: list[Any] = []
 
     @property
     def modules(self) -> list[nn.Module]:
@@ -71,13 +78,16 @@ class KeptState:
 
     def save(self, rounds: tuple[int, int]) -> bytes:
         """Encode the states; empty if nothing is kept. `rounds` are the job's first and last, which identify it."""
-        if not self._objects:
+        if not self._objects and self._accountant is None:
             return b""
         buffer = io.BytesIO()
         states = [one.state_dict() for one in self._objects]
         shapes = {index: _shapes(one) for index, one in enumerate(self._objects)}
+        saved: dict[str, Any] = {"rounds": rounds, "types": self._types(), "states": states, "shapes": shapes}
+        if self._accountant is not None:
+            saved["accountants"] = {type(self._accountant).__name__: self._accountant.state_dict()}
         try:
-            torch.save({"rounds": rounds, "types": self._types(), "states": states, "shapes": shapes}, buffer)
+            torch.save(saved, buffer)
         except Exception as error:
             # An object's own code can raise anything.
             raise ScriptError(f"Cannot save the state of what `keep` lists: {error}") from error
@@ -96,6 +106,11 @@ class KeptState:
                 f"`keep` listed {', '.join(saved['types'])} before the restart, but now has "
                 f"{', '.join(self._types()) or 'nothing'}. It must be the same in every run of the script."
             )
+        self._restored = list(self._objects)
+        accountants = saved.get("accountants", {})
+        if self._accountant is not None and (state := accountants.get(type(self._accountant).__name__)):
+            self._accountant.load_state_dict(state)
+            self._restored.append(self._accountant)
         # An earlier job's schedule has another length, and has ended.
         is_continuation = saved["rounds"] != rounds
         has_schedule = any(map(_is_scheduler, self._objects))
@@ -113,19 +128,27 @@ class KeptState:
                 for group, rate in zip(one.param_groups, rates, strict=True):
                     group["lr"] = rate
 
-    def accountant_warning(self, *, is_restored: bool) -> str | None:
-        """A warning if an Opacus accountant may have lost earlier rounds. Call it before training."""
-        if (module := sys.modules.get("opacus.accountants.accountant")) is None:
-            return None
-        # `isinstance` would wake lazy proxies.
-        accountants = [one for one in gc.get_objects() if module.IAccountant in type(one).__mro__]
-        empty = {id(one) for one in accountants if not one.history}
-        if empty - set(map(id, self._objects)):
+    def accountant_finding(self) -> str | None:
+        """Whether the script's Opacus accountants have their earlier rounds. Call it before training resumes."""
+        empty = {id(one) for one in _accountants() if not one.history}
+        if empty - set(map(id, [*self._objects, self._accountant])):
             return ACCOUNTANT_RESET
-        return ACCOUNTANT_NOT_RESTORED if empty and not is_restored else None
+        if empty - set(map(id, self._restored)):
+            return ACCOUNTANT_NOT_RESTORED
+        return ACCOUNTANT_RESTORED if any(one is self._accountant for one in self._restored) else None
 
     def _types(self) -> list[str]:
         return [type(one).__name__ for one in self._objects]
+
+
+def _accountants() -> list[Any]:
+    """The Opacus accountants in this process."""
+    if (module := sys.modules.get("opacus.accountants.accountant")) is None:
+        return []
+    # One that the script has dropped must not count.
+    gc.collect()
+    # `isinstance` would wake lazy proxies.
+    return [one for one in gc.get_objects() if module.IAccountant in type(one).__mro__]
 
 
 def _shapes(one: object) -> list[torch.Size]:

@@ -38,9 +38,10 @@ SETTINGS_CHANGED: Final = Message.finding(
     "the script changes its optimizer's settings after lepton.private, which has no effect on the job. Remove the "
     "scheduler, and set `learning_rate_decay` in [privacy].",
 )
-_NO_NOISE: Final = Message.of(
-    "lepton: warning: outside a job, lepton.private clips gradients but adds no noise, so this model is not private. "
-    "To train with noise, draft a job with `{lepton job new} --epsilon`, and check or simulate it."
+_NO_NOISE: Final = Message.finding(
+    "no-noise-outside-job",
+    "outside a job, lepton.private clips gradients but adds no noise, so this model is not private. "
+    "To train with noise, draft a job with `{lepton job new} --epsilon`, and check or simulate it.",
 )
 _ONCE: Final = "Call the function that lepton.private returned exactly once in each round of lepton.rounds."
 
@@ -144,7 +145,7 @@ class PrivateLoop:
             raise ScriptError(_as_error(SETTINGS_CHANGED))
         if not in_job():
             loop.check()
-            print(_NO_NOISE, file=sys.stderr, flush=True)
+            print(f"lepton: {_NO_NOISE}", file=sys.stderr, flush=True)
         return loop
 
     def check(self) -> None:
@@ -168,7 +169,7 @@ class PrivateLoop:
         assert current.report is not None, "the round has trained"
         if is_warning(current.report.clipping) and not self._has_warned_of_clipping:
             self._has_warned_of_clipping = True
-            print(f"lepton: warning: {without_label(current.report.clipping)}", file=sys.stderr, flush=True)
+            print(f"lepton: {current.report.clipping}", file=sys.stderr, flush=True)
 
     def train(self) -> float:
         """Train for one round, and return the training loss."""
@@ -250,5 +251,5 @@ def _has_scheduler(optimizer: Optimizer) -> bool:
 
 
 def _as_error(warning: str) -> str:
-    text = warning.removeprefix("WARNING: ")
+    text = without_label(warning)
     return text[0].upper() + text[1:]

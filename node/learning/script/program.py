@@ -51,6 +51,7 @@ T = TypeVar("T")
 Config = Mapping[str, Any]
 Launch = tuple[Path, list[str], str, dict[str, str]]
 """A script, its arguments, its data and its environment."""
+_IDLE_ROUNDS: Final = 2
 UNCHANGED: Final = Message.finding(
     "model-unchanged",
     "training changed no parameter of the model that lepton.rounds was given, so this member only dilutes the average. "
@@ -100,6 +101,8 @@ class Site:
     """For the approval, on the model with which the script last reached its loop."""
     class_difference: str = ""
     """How the script's classes then differed from the proposal's. Empty if they did not."""
+    idle_rounds: int | None = 0
+    """The rounds that have changed no parameter since the data was loaded. None once one has."""
     sums: SiteSums = field(default_factory=SiteSums)
 
 
@@ -125,6 +128,7 @@ class ScriptProgram:
     def load_data(self, path: str, config: Config) -> Placeholders:
         """Run the script up to its loop, where it states its numbers of examples."""
         stop()
+        site.idle_rounds = 0
         # The operator has allowed the program, but the settings and the extra files are the proposer's.
         if config["script"] not in [file.name for file in self._folder.glob("*.py") if not file.is_symlink()]:
             raise ScriptError(f"The setting `script` must name a Python file in the program's {SCRIPT_FOLDER}/.")
@@ -183,12 +187,7 @@ class ScriptProgram:
         if config["round"] > 1 and self._layout.excluded and not site.local:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
         reply, (state, site.local, site.kept) = self._call(request, model)
-        # A dry run reports only the last round's warnings.
-        was_unchanged = is_trial and UNCHANGED in site.warnings
-        own_warnings = []
-        # A continued job starts from trained values.
-        if site.sums.parameter_warning and site.first_round == 1:
-            own_warnings.append(site.sums.parameter_warning)
+        own_warnings = site.sums.round_warnings(is_continued=site.first_round > 1)
         own = model.state_dict()
         pending = set(own)
         has_changed = False
@@ -203,7 +202,8 @@ class ScriptProgram:
                 pending.discard(parameter_of(piece))
         if pending:
             raise ScriptError(f"The script did not return {format_names(sorted(pending))}. Draft the job again.")
-        if was_unchanged or not has_changed:
+        site.idle_rounds = None if has_changed or site.idle_rounds is None else site.idle_rounds + 1
+        if _never_trains():
             own_warnings.append(UNCHANGED)
         site.warnings = (*reply["warnings"], *own_warnings)
         if not is_trial:
@@ -334,7 +334,7 @@ class ScriptProgram:
         if not reply["names"]:
             return []
         template = "{tensors} will start afresh at this member, because its shape differs from that in the earlier job"
-        note = Message.note("excluded-start-afresh", template, tensors=format_names(reply["names"]))
+        note = Message.finding("excluded-start-afresh", template, tensors=format_names(reply["names"]))
         print(f"lepton: {note}")
         return [note]
 
@@ -366,6 +366,12 @@ class ScriptProgram:
 
 def _is_alone() -> bool:
     return os.environ.get(PARTITION_VARIABLE, "0/1") == "0/1"
+
+
+def _never_trains() -> bool:
+    """One idle round may be a warm-up from a rate of 0, and later ones may follow convergence."""
+    job_rounds = int(os.environ.get(ROUNDS_VARIABLE, "1")) - site.first_round + 1
+    return site.idle_rounds is not None and site.idle_rounds >= min(_IDLE_ROUNDS, job_rounds)
 
 
 def _take(trained: torch.Tensor, own: torch.Tensor) -> bool:

@@ -17,6 +17,7 @@ from typing import Any, Final, TypeVar
 import safetensors
 
 from node.base.buffers.views import Gathered
+from node.base.messages import Message
 from node.learning.script.environment import ScriptError
 from node.learning.script.process import ScriptProcess, metrics_in
 from node.learning.script.shards import parameter_of
@@ -131,7 +132,7 @@ class ScriptRanks:
 
     def _warn(self, line: str) -> None:
         self._warnings.append(line)
-        print(f"lepton: warning: {line}", file=sys.stderr, flush=True)
+        print(f"lepton: {line}", file=sys.stderr, flush=True)
 
     def _require_same_introductions(self) -> None:
         for index, rank in enumerate(self._ranks):
@@ -152,9 +153,12 @@ class ScriptRanks:
             tensors = _tensors_in(other)
             if differing := [name for name in names if tensors[name] != expected[name]]:
                 self._warn(
-                    f"the ranks ended the round with different values of `{parameter_of(differing[0])}`, and only "
-                    "rank 0's are sent. Wrap every trained module in DistributedDataParallel, and call the wrapper in "
-                    "training."
+                    Message.finding(
+                        "ranks-differ",
+                        "the ranks ended the round with different values of `{name}`, and only rank 0's are sent. Wrap "
+                        "every trained module in DistributedDataParallel, and call the wrapper in training.",
+                        name=parameter_of(differing[0]),
+                    )
                 )
                 return False
         return True
@@ -165,8 +169,12 @@ class ScriptRanks:
             if not all(math.isclose(one, value, rel_tol=_METRIC_TOLERANCE) for one in defined):
                 self._has_warned_of_metrics = True
                 self._warn(
-                    f"the ranks report different values of `{name}`, and only rank 0's counts. If each rank validates "
-                    "a part of the data, combine the results in `evaluate` with all_reduce."
+                    Message.finding(
+                        "rank-scores-differ",
+                        "the ranks report different values of `{metric}`, and only rank 0's counts. If each rank "
+                        "validates a part of the data, combine the results in `evaluate` with all_reduce.",
+                        metric=name,
+                    )
                 )
                 return
 

@@ -1,14 +1,20 @@
 """Notices if a script seeds the global generators in its loop, which replaces the round's secret seeds."""
 
 import random
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import torch
 
 from node.base.messages import Message
+
+NOISE_LIBRARIES: Final = frozenset(
+    ("opacus", "fastDP", "private_transformers", "dp_transformers", "diffprivlib", "pyvacy")
+)
+"""They draw privacy noise from the global generators."""
 
 
 @contextmanager
@@ -35,12 +41,22 @@ def watching_seeds(warn: Callable[[str], None]) -> Iterator[None]:
     if torch.initial_seed() != secret:
         reseeded["torch.manual_seed"] = None
     if reseeded:
-        warn(
-            Message.finding(
-                "seed-replaced",
-                "the script calls {functions} in its loop, which replaces the round's secret seed. Any noise that it "
-                "adds, as with Opacus, is then predictable, and protects nothing. Seed only before the loop or, if the "
-                "script adds no noise, set `reproducible = true` in [recipe].",
-                functions=" and ".join(sorted(reseeded)),
-            )
+        warn(_finding(" and ".join(sorted(reseeded))))
+
+
+def _finding(functions: str) -> str:
+    """Many scripts seed each epoch, which does no harm unless they add noise."""
+    if libraries := sorted(NOISE_LIBRARIES & sys.modules.keys()):
+        return Message.finding(
+            "seed-replaced",
+            "the script calls {functions} in its loop, which replaces the round's secret seed. The noise that "
+            "{library} adds is then predictable, and protects nothing. Seed only before the loop.",
+            functions=functions,
+            library=libraries[0],
         )
+    return Message.finding(
+        "seed-in-loop",
+        "the script calls {functions} in its loop, which replaces the round's secret seed. If it adds noise for "
+        "privacy, seed only before the loop.",
+        functions=functions,
+    )

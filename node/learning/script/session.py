@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from blake3 import blake3
 
+from node.base.messages import Message, is_detail
 from node.base.sandbox.serving import Answer, Request
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.batchnorm import measured_progress
@@ -33,11 +34,6 @@ LATEST_MODEL: Final = "the latest model"
 _ENDINGS: Final = {
     "last": "the script continues with the last round's model; `lepton model export` gives the job's result",
     "best": "the script continues with the job's result",
-    "last, not best": (
-        "warning: the job's result is round {best_round}'s model, but the script continues with the last round's, so "
-        'what it now saves or tests is not the result. Pass end_with="best" to lepton.rounds or the callback, or run '
-        "`lepton model export`."
-    ),
 }
 
 
@@ -185,7 +181,8 @@ class Session:
             stack.enter_context(self._strays.watching())
             if request["secret_seeds"]:
                 stack.enter_context(watching_seeds(self._warn))
-            stack.enter_context(self._returns.watching(is_shifted=not request["is_alone"]))
+            is_last = request["round"] == total_rounds(request["round"])
+            stack.enter_context(self._returns.watching(is_shifted=not request["is_alone"], is_last=is_last))
             yield stack.enter_context(measured_progress(self._tensors.batch_norms()))
 
     def _probe(self) -> Iterator[tuple[int, int]]:
@@ -193,7 +190,7 @@ class Session:
         with self._returns.watching(is_shifted=False):
             yield 1, total_rounds(2)
         shift(self._tensors.parameters())
-        with self._returns.watching(is_shifted=True):
+        with self._returns.watching(is_shifted=True, is_last=total_rounds(2) == 2):
             yield 2, total_rounds(2)
 
     def _evaluate(self, request: Mapping[str, Any], state: list[bytes], title: str = "") -> Measurement:
@@ -236,7 +233,7 @@ class Session:
             if not request.get("allows_strays"):
                 raise ScriptError(problem)
             self._has_warned = True
-            _log(f"warning: {problem}")
+            self._warn(Message.finding("parameters-outside-model", "{problem}", problem=problem))
         trained = self._tensors.averaged(omitted={parameter_of(piece) for shard in self._shards for piece in shard})
         # A dry run doesn't round the update.
         self._own_result = bytes(trained) if request["is_alone"] and not request.get("is_trial") else None
@@ -253,13 +250,13 @@ class Session:
         self._channel.reply(fields, [trained, self._tensors.local(), kept])
 
     def _check_accountant(self) -> None:
-        if (warning := self._kept.accountant_warning(is_restored=self._is_restored)) is not None:
-            self._warn(warning)
+        if (finding := self._kept.accountant_finding()) is not None:
+            self._warn(finding)
 
     def _warn(self, warning: str) -> None:
         if warning not in self._warnings:
             self._warnings.append(warning)
-            if not self._is_trial:
+            if not self._is_trial and not is_detail(warning):
                 _log(warning)
 
 
@@ -267,7 +264,13 @@ def _ending_note(end_with: str, best_round: int | None) -> str:
     """`best_round` is given if the job's result is not the model that the script continues with."""
     if best_round is None:
         return _ENDINGS[end_with]
-    return _ENDINGS["last, not best"].format(best_round=best_round)
+    return Message.finding(
+        "script-ends-with-last",
+        "the job's result is round {best_round}'s model, but the script continues with the last round's, so what it "
+        'now saves or tests is not the result. Pass end_with="best" to lepton.rounds or the callback, or run '
+        "`lepton model export`.",
+        best_round=best_round,
+    )
 
 
 def _as_reply(measurement: Measurement) -> dict[str, Any]:

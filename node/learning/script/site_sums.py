@@ -20,12 +20,15 @@ from node.learning.script.plan import Plan
 from node.learning.script.process import ScriptProcess, link_files
 from node.learning.script.ranks import ScriptRanks
 from node.learning.spec.families import INITIAL_ARRAYS
+from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.sums import SUMS_SETTING, Sum, Values
+from node.learning.spec.variables import EVALUATION_VARIABLE
 
 PLAN_FILE: Final = ".sums.json"
 LOCAL_FOLDER: Final = "before-sums"
 """The working directory of a script that gets local values. The job must not find what it has cached from them."""
 BUFFERS_NAMED_MAX: Final = 40
+_RUNNING_STATISTICS: Final = ("running_mean", "running_var")
 _TOLERANCE: Final = 1e-5
 """Constants such as position encodings round differently from machine to machine."""
 
@@ -49,6 +52,14 @@ class SiteSums:
     def lacks_totals(self) -> bool:
         """Whether the planned script has sums, but no real totals."""
         return bool(self._plan.sums) and not self.totals
+
+    def round_warnings(self, *, is_continued: bool) -> list[str]:
+        """What only the totals can show, and the approval has therefore missed."""
+        warnings = list(self.notes) if self.totals else []
+        # A continued job starts from trained values.
+        if self.parameter_warning and not is_continued:
+            warnings.append(self.parameter_warning)
+        return warnings
 
     def write_plan(
         self,
@@ -101,18 +112,18 @@ class SiteSums:
 
     def check_buffers(self, process: ScriptProcess | ScriptRanks, layout: Layout, config: Mapping[str, Any]) -> None:
         """Name the buffers whose starting values the job will replace with different ones."""
-        earlier, self.notes = self.notes, ()
+        self.notes = ()
+        # Training soon overwrites running statistics, which a trial pass through the model may have moved.
+        compared = [name for name in layout.buffers if not name.endswith(_RUNNING_STATISTICS)]
         initial = config["files"].get(config[INITIAL_ARRAYS])
-        if not layout.buffers or initial is None or not os.path.exists(initial):
+        # An evaluation is meant to score the model with its own buffers.
+        if not compared or initial is None or not os.path.exists(initial) or EVALUATION_VARIABLE in os.environ:
             return
         own = safetensors.torch.load(process.call({"do": "buffers"})[1][0])
         with safe_open(initial, "pt") as drafted:
-            names = [name for name in layout.buffers if _differs(own[name], drafted.get_tensor(name))]
+            names = [name for name in compared if _differs(own[name], drafted.get_tensor(name))]
         if names:
-            self.notes = (_buffer_warning(names),)
-        if self.totals and self.notes and self.notes != earlier:
-            # The approval saw only the local values.
-            print(f"lepton: {self.notes[0]}")
+            self.notes = (_buffer_warning(names, is_private=config.get(PRIVACY_SETTING) is not None),)
 
     def check_parameters(self, process: ScriptProcess | ScriptRanks) -> None:
         """Notice a parameter that depends on a sum, which the draft's made-up totals can miss."""
@@ -141,10 +152,18 @@ def _differs(own: torch.Tensor, drafted: torch.Tensor) -> bool:
     return bool((own - drafted).abs().max() > _TOLERANCE * drafted.abs().max())
 
 
-def _buffer_warning(names: Sequence[str]) -> str:
+def _buffer_warning(names: Sequence[str], *, is_private: bool) -> str:
     listed = ", ".join(f"`{name}`" for name in names[:BUFFERS_NAMED_MAX])
     if len(names) > BUFFERS_NAMED_MAX:
         listed += f" and {len(names) - BUFFERS_NAMED_MAX} more"
+    if is_private:
+        # One row can make a buffer differ, so this must not stop the approval.
+        return Message.finding(
+            "private-buffers-differ",
+            "the job replaces this member's values of {buffers} with the proposer's, which differ. In a private "
+            "script, no buffer may depend on the data",
+            buffers=listed,
+        )
     return Message.finding(
         "buffers-differ",
         "the job replaces this member's values of {buffers} with the proposer's, which differ. If a buffer is computed "

@@ -1,7 +1,7 @@
 """What `keep` restores, compared with an uninterrupted loop, and the warnings about a script's privacy."""
 
-import gc
 import random
+import sys
 
 import numpy as np
 import pytest
@@ -9,7 +9,7 @@ import torch
 from opacus.accountants import RDPAccountant
 
 from node.learning.script.environment import ScriptError
-from node.learning.script.kept import ACCOUNTANT_NOT_RESTORED, ACCOUNTANT_RESET, KeptState
+from node.learning.script.kept import ACCOUNTANT_NOT_RESTORED, ACCOUNTANT_RESET, ACCOUNTANT_RESTORED, KeptState
 from node.learning.script.reseeding import watching_seeds
 
 pytestmark = pytest.mark.tier("ci")
@@ -71,14 +71,31 @@ def test_only_a_continuation_resets_a_rate_that_was_reduced_on_a_plateau(job, ra
 
 
 def test_only_an_empty_accountant_that_was_not_restored_is_reported():
-    gc.collect()
     run = Run()
+    kept = run.kept("accountant")
 
-    assert run.kept("optimizer").accountant_warning(is_restored=True) == ACCOUNTANT_RESET
-    assert run.kept("accountant").accountant_warning(is_restored=False) == ACCOUNTANT_NOT_RESTORED
-    assert run.kept("accountant").accountant_warning(is_restored=True) is None
+    assert kept.accountant_finding() == run.kept().accountant_finding() == ACCOUNTANT_NOT_RESTORED
+    kept.restore(kept.save(JOB), JOB)
+    assert kept.accountant_finding() is None
     run.train([0])
-    assert run.kept().accountant_warning(is_restored=False) is None
+    assert run.kept().accountant_finding() is None
+
+
+def test_one_unlisted_accountant_survives_a_restart_and_two_are_reported():
+    run = Run()
+    kept = run.kept()
+    run.train([0, 1])
+    saved = kept.save(JOB)
+    del run, kept
+
+    restarted = Run()
+    kept = restarted.kept()
+    kept.restore(saved, JOB)
+
+    assert restarted.accountant.history == [(1, 0.25, 2)]
+    assert kept.accountant_finding() == ACCOUNTANT_RESTORED
+    restarted.second = RDPAccountant()
+    assert restarted.kept().accountant_finding() == ACCOUNTANT_RESET
 
 
 @pytest.mark.parametrize("keep", ["optimizer", [torch.ones(1)], torch.optim.SGD, None])
@@ -112,6 +129,18 @@ def test_seeding_a_global_generator_is_reported(call, reported):
 
     assert [warning.fields["functions"] for warning in warnings] == reported
     assert (np.random.seed, random.seed) == functions
+
+
+@pytest.mark.parametrize(("has_opacus", "code"), [(True, "seed-replaced"), (False, "seed-in-loop")])
+def test_a_seed_stops_only_a_script_that_adds_noise(monkeypatch, has_opacus, code):
+    if not has_opacus:
+        monkeypatch.delitem(sys.modules, "opacus")
+    warnings = []
+
+    with watching_seeds(warnings.append):
+        random.seed(0)
+
+    assert [warning.code for warning in warnings] == [code]
 
 
 @pytest.mark.parametrize("rank", [0, 1])

@@ -7,6 +7,7 @@ import pytest
 import torch
 from torch import nn, optim
 
+from node.base.findings.acceptance import unaccepted
 from node.learning.script.returns import ReturnWatcher, shift
 
 pytestmark = pytest.mark.tier("ci")
@@ -86,6 +87,10 @@ class OwnAdam(optim.Adam):
     """Lepton cannot know that it keeps no copy."""
 
 
+class OwnSGD(optim.SGD):
+    pass
+
+
 class Site:
     """A regression whose optimum differs from the other site's."""
 
@@ -131,11 +136,11 @@ def federate(create, *, steps=10, rounds=3, watches=True, before=lambda site: No
     [
         (lambda values: Anchored(values, 1.0), 10, "optimizer-discards-model"),
         (lambda values: Anchored(values, 0.1), 10, "optimizer-discards-model"),
-        # As in schedule-free optimizers, one step loses little, but a round much.
-        (lambda values: Anchored(values, None), 40, "optimizer-discards-model"),
+        # A schedule-free optimizer undoes half of the shift in its second round, and less in each later one.
+        (lambda values: Anchored(values, None), 40, "weights-pulled-back"),
         (AnchoredInAttribute, 10, "optimizer-discards-model"),
-        (lambda values: Lookahead(optim.SGD(values, 0.05), 0.5), 10, "copy-discards-model"),
-        (lambda values: Lookahead(optim.SGD(values, 0.05), 0.9), 10, "copy-discards-model"),
+        (lambda values: Lookahead(optim.SGD(values, 0.05), 0.5), 10, "weights-pulled-back"),
+        (lambda values: Lookahead(optim.SGD(values, 0.05), 0.9), 10, "weights-pulled-back"),
         (MasterWeights, 10, "copy-discards-model"),
         (lambda values: optim.SGD(values, 0.5, momentum=0.9, weight_decay=0.1), 10, None),
         (lambda values: optim.Adafactor(values), 10, None),
@@ -150,7 +155,7 @@ def federate(create, *, steps=10, rounds=3, watches=True, before=lambda site: No
 def test_only_a_copy_of_the_weights_is_reported_and_training_is_unchanged(create, steps, code):
     warnings, weights = federate(create, steps=steps)
 
-    assert [warning.code for warning in warnings] == ([] if code is None else [code])
+    assert [warning.code for warning in dict.fromkeys(warnings)] == ([] if code is None else [code])
     assert all("`weight`" in warning for warning in warnings)
     torch.testing.assert_close(weights, federate(create, steps=steps, watches=False)[1], rtol=0, atol=0)
 
@@ -187,6 +192,41 @@ def test_best_weights_that_are_reloaded_in_a_late_round_are_reported(when):
     assert [(warning.code, warning.fields["tensors"]) for warning in warnings] == [
         ("weights-reloaded", "`weight`, `bias`")
     ]
+
+
+def test_best_weights_may_be_reloaded_at_the_end_of_the_last_round():
+    torch.manual_seed(0)
+    site = Site(nn.Linear(WIDTH, WIDTH), lambda values: optim.SGD(values, 0.05))
+
+    with site.watcher.watching(is_shifted=False):
+        site.train(3)
+    best = copy.deepcopy(site.model.state_dict())
+    shift(dict(site.model.named_parameters()))
+    with site.watcher.watching(is_shifted=True, is_last=True):
+        site.train(3)
+        site.model.load_state_dict(best)
+
+    assert site.warnings == []
+
+
+@pytest.mark.parametrize("optimizer_class", [optim.SGD, OwnSGD])
+def test_training_that_converges_to_the_same_weights_in_every_round_does_not_stop(optimizer_class):
+    torch.manual_seed(0)
+    model = nn.Linear(WIDTH, WIDTH, bias=False)
+    optimum = torch.randn(WIDTH, WIDTH)
+    optimizer = optimizer_class(model.parameters(), 0.6)
+    warnings = []
+    watcher = ReturnWatcher(lambda: dict(model.named_parameters()), warnings.append)
+
+    for _ in range(3):
+        model.weight.data += torch.randn(WIDTH, WIDTH)
+        with watcher.watching(is_shifted=True):
+            for _ in range(60):
+                model.weight.grad = model.weight.data - optimum
+                optimizer.step()
+        assert torch.equal(model.weight, optimum)
+
+    assert unaccepted(warnings, ()) == []
 
 
 def test_moving_average_that_is_copied_in_after_the_last_step_is_harmless():

@@ -356,7 +356,7 @@ def test_a_job_from_an_earlier_draft_only_gets_a_warning(worker, capsys):
     train_with_head(worker, allows_strays=True)
 
     assert len(worker.updates) == 2
-    assert capsys.readouterr().err.count("warning: An optimizer trains `head.0.weight`") == 1
+    assert capsys.readouterr().err.count("WARNING: An optimizer trains `head.0.weight`") == 1
 
 
 @pytest.mark.parametrize(
