@@ -18,6 +18,7 @@ from node.app.consent.datasets.outdated import OUTDATED_CODES
 from node.base.errors import EXPLAINED
 from node.base.findings.acceptance import accepting
 from node.base.message_layouts import layouts_of
+from node.base.messages import is_detail
 from node.edge.rpc.actor import Actor, acting_as
 from node.tables import file_source, open_rows, parse_read_as
 
@@ -47,7 +48,7 @@ async def draft(
         "names": [name for name in (job.label.name, job.event, *(column.name for column in job.inputs)) if name],
         "label": _column(job.label),
         "inputs": [_column(column) for column in plan.inputs],
-        "remarks": job.findings(is_private=epsilon is not None),
+        "remarks": [note for note in job.findings(is_private=epsilon is not None) if not is_detail(note)],
         "approval_options": list(job.read_as),
     }
 

@@ -61,8 +61,11 @@ async def test_units_that_differ_stop_approvals_and_refreshes(tmp_path):
 
         await m2.studies.approve(undeclared, omit=["creatinine"], **EXACT)
         await add(m2, "m2", "mg%", 42)
-        await m2.studies.approve(declared, **EXACT)
-        for notes in ((await m2.studies.get(declared))["notes"], (await m2.jobs.approve(job, data_set="lab")).notes):
+        with pytest.raises(REFUSED, match="--accept units-may-differ:creatinine"):
+            await m2.jobs.approve(job, data_set="lab")
+        await m2.studies.approve(declared, accept=["units-may-differ"], **EXACT)
+        approved = await m2.jobs.approve(job, data_set="lab", accept=["units-may-differ:creatinine"])
+        for notes in ((await m2.studies.get(declared))["notes"], approved.notes):
             assert sum("'mg%' in the schema of m2/lab" in note for note in notes) == 1
 
         await m1.studies.approve(declared, follow=True, **EXACT)

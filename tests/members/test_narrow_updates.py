@@ -64,7 +64,7 @@ async def test_a_job_matches_the_simulator_and_its_continuation_survives_dropout
         contributors = [sorted(model["contributors"]) for model in (await client.models.list(second.id))[1:]]
         details = await client.jobs.get(second.id)
 
-    assert "secure aggregation is on" in first.notes[0]
+    assert details["aggregation"]["secure"]
     assert dict(describe_terms(details))["Aggregation"] == "fedavg, 12-bit updates, max_update 4"
     assert ["m1", "m2", "m3"] in contributors
     assert contributors[-1] == ["m1", "m2", "m4"]

@@ -74,4 +74,4 @@ async def test_a_program_keeps_its_partition_and_its_split_after_an_early_start(
         assert "partition-id 2 of 3" in note
         assert "partition-id 1 of 2" in note
         assert "m1, m2, m3" in note
-        assert not await notes_on_continuing(participants=["m1"])
+        assert [note.code for note in await notes_on_continuing(participants=["m1"])] == ACCEPT_UNMASKED

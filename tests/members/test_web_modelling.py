@@ -106,6 +106,20 @@ def left_out(page):
     return re.findall(r'name="without\[\]" value="(\w+)"[^>]* checked', page)
 
 
+async def test_an_approver_may_accept_a_private_draft_with_ranges_from_the_rows(tmp_path):
+    async with member_with_rows(tmp_path) as (cluster, login, _, _):
+        bo = await signed_in(cluster["m1"], login, "bo", roles=["analyst", "approver"])
+        form, _ = await submit(bo, {"upload@": await upload(bo, "own.csv", OWN)})
+        form |= {"label": "ill", "epsilon": 4}
+
+        _, stopped = await submit(bo, form)
+        _, review = await submit(bo, {**form, "accept[]": "ranges-from-rows"})
+
+    assert 'type="checkbox" name="accept[]" value="ranges-from-rows"' in stopped
+    assert "ε = 4" in review
+    assert 'type="hidden" name="accept[]" value="ranges-from-rows"' in review
+
+
 async def test_an_analyst_drafts_from_an_upload_and_is_assigned_to_the_proposal(tmp_path):
     (tmp_path / "own.csv").write_text(OWN.replace("ward", EVIL))
     async with member_with_rows(tmp_path) as (cluster, _, _, ann), Member(cluster["m1"].folder.root) as client:
@@ -114,6 +128,8 @@ async def test_an_analyst_drafts_from_an_upload_and_is_assigned_to_the_proposal(
         form, labels = await submit(ann, source)
         _, mistaken = await submit(ann, {**form, "label": "illness"})
         _, private = await submit(ann, {**form, "label": "ill", "epsilon": 4})
+        accepting = {**form, "label": "ill", "epsilon": 4, "accept[]": "ranges-from-rows"}
+        assert (await ann.open("/do/jobs.new", accepting))[0] == 403
         _, trees = await submit(ann, {**form, "label": "ill", "model": "trees"})
         _, review = await submit(ann, {**form, "label": "ill"})
         fields = [*form.items(), ("label", "ill"), ("text", job_text(review)), ("without[]", EVIL)]
@@ -122,8 +138,7 @@ async def test_an_analyst_drafts_from_an_upload_and_is_assigned_to_the_proposal(
 
         assert '<option value="ill">' in labels
         assert "own.csv has no column 'illness'; the closest one is 'ill'" in html.unescape(mistaken)
-        assert ["ε = 4" in page for page in (private, review)] == [True, False]
-        assert "must be public knowledge" in private
+        assert ["ranges-from-rows" in page for page in (private, review)] == [True, False]
         assert "Every sum needs all participants" in trees
         assert EVIL not in labels + review + empty
         assert job_text(review) == (await client.jobs.draft(tmp_path / "own.csv", label="ill")).text("job.toml")
