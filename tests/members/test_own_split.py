@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from node.api import DaemonRefused
 from node.testing.cluster import Cluster
 from tests.tools.unmasked import ACCEPT_UNMASKED
 
@@ -44,7 +45,10 @@ async def test_a_program_keeps_its_partition_and_its_split_after_an_early_start(
 
         for member in (m2, m3):
             await member.programs.allow(proposed.id)
-            outcome = await member.jobs.approve(proposed.id, tmp_path / "data.bin", accept=ACCEPT_UNMASKED)
+            with pytest.raises(DaemonRefused, match="--accept data-not-opened"):
+                await member.jobs.approve(proposed.id, tmp_path / "data.bin", accept=ACCEPT_UNMASKED)
+            accept = [*ACCEPT_UNMASKED, "data-not-opened"]
+            outcome = await member.jobs.approve(proposed.id, tmp_path / "data.bin", accept=accept)
             assert any("rely on the counts that it reports" in note for note in outcome.notes)
             assert any("without opening your data" in note for note in outcome.notes)
             assert f"this job trains on {(await member.status())['device']}" in outcome.notes

@@ -36,7 +36,7 @@ async def test_two_ranks_follow_the_original_script_under_torchrun(tmp_path):
         federated = {path.name: torch.load(path) for path in outputs(cluster["m1"], job).glob("*.pt")}
 
     assert any("runs on 2 ranks" in note for note in approval.notes)
-    assert "warning" not in log
+    assert "warning" not in log.lower()
     assert federated.keys() == {path.name for path in original.parent.glob("*.pt")}
     for name, state in federated.items():
         torch.testing.assert_close(state, torch.load(original.parent / name), rtol=0, atol=2e-5)

@@ -29,7 +29,8 @@ import os
 import lepton, ownlib, torch
 from opacus.accountants import RDPAccountant
 
-model, kept, forgotten = torch.nn.Linear(1, 1), RDPAccountant(), RDPAccountant()
+open(lepton.data_path()).close()
+model, kept, unlisted = torch.nn.Linear(1, 1), RDPAccountant(), RDPAccountant()
 model.bias.requires_grad_(False)
 optimizer = torch.optim.Adam(model.parameters())
 for epoch in lepton.rounds(model, examples=10, default=3, keep=[optimizer, kept]):
@@ -38,10 +39,11 @@ for epoch in lepton.rounds(model, examples=10, default=3, keep=[optimizer, kept]
         os._exit(137)
     model(torch.ones(1)).backward()
     optimizer.step()
-    for accountant in (kept, forgotten):
+    for accountant in (kept, unlisted):
         accountant.step(noise_multiplier=1, sample_rate=0.1)
 with open("result", "w") as file:
     print(ownlib.VERSION, int(optimizer.state[model.weight]["step"]), kept.history[0][2], file=file)
+    print(unlisted.history[0][2], file=file)
 """
 
 
@@ -70,10 +72,10 @@ async def test_a_script_keeps_its_state_in_its_own_environment(tmp_path):
         await finished(cluster, continued)
         results = [(outputs(member, one) / "result").read_text().split() for one in (job, continued)]
 
-    assert results == [["2.0", "3", "3"], ["2.0", "4", "4"]]
+    assert results == [["2.0", "3", "3", "3"], ["2.0", "4", "4", "4"]]
     assert "ownlib==1.0 (2.0 is installed)" in " ".join(approval.notes)
-    assert "is too small" in " ".join(log)
-    assert "is too small" in " ".join(status["notes"])
+    assert "restored the script's privacy accountant" in " ".join(log)
+    assert "restored the script's privacy accountant" in " ".join(status["notes"])
 
 
 async def test_a_missing_module_is_not_blamed_on_the_data(tmp_path):
@@ -105,6 +107,7 @@ parser.add_argument("--batch-size", type=int)
 parser.add_argument("--workers", type=int, default=0)
 options = parser.parse_args()
 print("batch size", options.batch_size)
+open(lepton.data_path()).close()
 with open("starts", "a") as file:
     print(*sys.argv[1:], file=file)
 model = torch.nn.Linear(1, 1)

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 import torch
 
+from node.api import DaemonRefused
 from node.app.authoring.drafts.script import draft_script
 from node.engine.training.initial_sums import InitialSums
 from node.ledger.contracts import training
@@ -175,6 +176,8 @@ async def test_an_approval_names_a_buffer_that_the_job_would_replace(tmp_path):
         job = await proposer.jobs.propose(tmp_path / "job.toml")
         await cluster.until_height(cluster["m1"].height)
         await site.programs.allow(job.id)
-        approval = await site.jobs.approve(job.id, site_files(cluster)["m2"])
+        with pytest.raises(DaemonRefused, match="replaces this member's values of `own`"):
+            await site.jobs.approve(job.id, site_files(cluster)["m2"])
+        approval = await site.jobs.approve(job.id, site_files(cluster)["m2"], accept=["buffers-differ"])
 
     assert any("replaces this member's values of `own`" in note for note in (*said, *approval.notes))

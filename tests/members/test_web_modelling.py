@@ -43,6 +43,7 @@ def build_model(config):
 SCRIPT = """
 import lepton, torch
 
+open(lepton.data_path()).close()
 model = torch.nn.Sequential(torch.nn.Linear(1, 1), torch.nn.Linear(1, 1))
 optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
 for epoch in lepton.rounds(model, examples=10, default=1, exclude=["1.*"]):

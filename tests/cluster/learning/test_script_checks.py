@@ -153,6 +153,9 @@ for epoch in lepton.rounds(model, examples=64):
 """
 
 
+FLAWS = [f"--accept={code}" for code in ("average-differs", "optimizer-discards-model", "score-not-repeated")]
+
+
 def run(folder, *arguments):
     command = [sys.executable, "-m", "node.cli", *arguments]
     result = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
@@ -180,7 +183,9 @@ def assert_names_each_flaw(notes):
 def test_a_simulation_names_each_flaw_and_its_checks_leave_no_trace(tmp_path):
     data = write(tmp_path, FLAWED)
 
-    result = run(tmp_path, "simulate", "train.py", *data, "--json", "--outputs=files", "--out=model.safetensors")
+    result = run(
+        tmp_path, "simulate", "train.py", *data, *FLAWS, "--json", "--outputs=files", "--out=model.safetensors"
+    )
 
     assert_names_each_flaw(json.loads(result.stdout)["notes"])
     assert result.stderr.count("[site0] started") == 1
@@ -196,7 +201,7 @@ def test_job_check_names_each_flaw(tmp_path):
     write(tmp_path, FLAWED)
     run(tmp_path, "job", "new", "--script=train.py", "--data=./0")
 
-    result = run(tmp_path, "job", "check", "job.toml", "--data=./0", "--json")
+    result = run(tmp_path, "job", "check", "job.toml", "--data=./0", *FLAWS, "--json")
 
     assert_names_each_flaw(json.loads(result.stdout)["notes"])
 
@@ -206,8 +211,9 @@ def test_job_check_finds_reloaded_best_weights_although_one_member_always_improv
     write(tmp_path, RELOADING)
     run(tmp_path, "job", "new", "--script=train.py", "--data=./0")
 
-    notes = json.loads(run(tmp_path, "job", "check", "job.toml", "--data=./0", "--json").stdout)["notes"]
+    result = run(tmp_path, "job", "check", "job.toml", "--data=./0", "--accept=weights-reloaded", "--json")
 
+    notes = json.loads(result.stdout)["notes"]
     assert ["sets `weight`, `bias` back" in note for note in notes if "WARNING" in note] == [True]
 
 
@@ -291,7 +297,9 @@ def test_rounded_scores_that_become_undefined_do_not_select_the_untrained_model(
 @pytest.mark.tier("release")
 def test_unsaved_weights_are_named_although_the_average_scores_like_the_largest_site(tmp_path):
     data = write(tmp_path, BINARIZED, sites=3)
+    # The job's only round leaves the weight's sign as it is at some sites.
+    accept = ["--accept=score-not-repeated", "--accept=model-unchanged"]
 
-    notes = json.loads(run(tmp_path, "simulate", "train.py", *data, "--json").stdout)["notes"]
+    notes = json.loads(run(tmp_path, "simulate", "train.py", *data, *accept, "--json").stdout)["notes"]
 
     assert [note for note in notes if note.startswith("site1") and "The file lacks `0.weight.latent`." in note], notes

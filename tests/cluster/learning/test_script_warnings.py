@@ -11,7 +11,7 @@ pytestmark = pytest.mark.tier("release")
 
 SCRIPT = """\
 import os, pathlib, tempfile
-import torch
+import opacus, torch
 import lepton
 
 own = open(lepton.data_path()).read()
@@ -36,7 +36,8 @@ def test_each_warning_is_printed_once_for_its_site(tmp_path):
     for site in ("seeds", "idle", "plain", "other"):
         (tmp_path / site).write_text(site)
     data = [f"--data=./{site}" for site in ("seeds", "idle", "plain", "other")]
-    command = [sys.executable, "-m", "node.cli", "simulate", "train.py", *data, "--quiet"]
+    accept = ["--accept=seed-replaced", "--accept=model-unchanged"]
+    command = [sys.executable, "-m", "node.cli", "simulate", "train.py", *data, *accept, "--quiet"]
 
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
 
@@ -68,14 +69,18 @@ for epoch in lepton.rounds(model, examples=100, default=2):
 """
 
 
-@pytest.mark.parametrize("site", ["reloads", "idle"])
-def test_job_check_prints_a_warning_once(tmp_path, site):
+@pytest.mark.parametrize(("site", "code"), [("reloads", "weights-reloaded"), ("idle", "model-unchanged")])
+def test_job_check_fails_for_a_finding_and_prints_an_accepted_one_once(tmp_path, site, code):
     (tmp_path / "train.py").write_text(FAULTY)
     (tmp_path / "site").write_text(site)
     run(tmp_path, "job", "new", "--script=train.py", "--data=./site")
+    check = ["job", "check", "job.toml", "--data=./site"]
 
-    result = run(tmp_path, "job", "check", "job.toml", "--data=./site")
+    stopped = subprocess.run([sys.executable, "-m", "node.cli", *check], cwd=tmp_path, capture_output=True, text=True)
+    result = run(tmp_path, *check, f"--accept={code}")
 
+    assert stopped.returncode == 1
+    assert f"add --accept {code}" in " ".join(stopped.stderr.split())
     assert result.stderr.count("WARNING") == 1, result.stderr
     assert "1 warning below" in result.stdout
 
@@ -84,6 +89,7 @@ EMBEDDINGS = """\
 import torch
 import lepton
 
+open(lepton.data_path()).close()
 model = torch.nn.Sequential(torch.nn.Embedding(ROWS, 64, padding_idx=0), torch.nn.Linear(64, 64))
 optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
 for epoch in lepton.rounds(model, examples=100, default=2):

@@ -14,6 +14,7 @@ import torch
 from torch import nn
 
 import lepton
+from node.base.findings.acceptance import FindingError
 from node.learning.evaluation.predict import judge
 from node.learning.spec.modelfile import open_model
 from tests.members.test_simulation import MLP, network_job
@@ -129,7 +130,8 @@ def test_a_breakpoint_stops_at_its_site_and_an_exception_has_its_traceback(write
 def test_an_error_after_the_last_round_keeps_the_result_and_the_warnings(write_script, tmp_path):
     (tmp_path / "train.py").write_text(SCRIPT.replace("INSIDE", "pass") + "1 / 0")
     (tmp_path / "north.pt").rename("north")
-    words = [word.replace("north.pt", "north") for word in command("--quiet", "--json", "--out", "model.pt")]
+    options = ("--quiet", "--json", "--out", "model.pt", "--accept", "argument-replaced")
+    words = [word.replace("north.pt", "north") for word in command(*options)]
 
     ended = subprocess.run([*words, "--region", "north"], capture_output=True, text=True)
 
@@ -156,6 +158,21 @@ def test_an_interrupt_leaves_no_process_and_no_file(write_script, tmp_path, endi
             while descendant.status() != psutil.STATUS_ZOMBIE:
                 psutil.wait_procs([descendant], timeout=0.05)
     assert list(scratch.iterdir()) == []
+
+
+def test_a_script_that_discards_the_global_model_fails_and_writes_none(write_script, tmp_path):
+    write_script("if epoch: model.load_state_dict(own)")
+    script = tmp_path / "train.py"
+    saving = "    own = {name: value.clone() for name, value in model.state_dict().items()}\nlog.write"
+    script.write_text(script.read_text().replace("log.write", saving))
+
+    ended = subprocess.run(command("--json", "--out", "model.pt"), capture_output=True, text=True)
+
+    error = json.loads(ended.stdout)
+    assert (ended.returncode, error["code"]) == (1, "weights-reloaded")
+    assert "north: round 2: the script sets" in error["error"]
+    assert error["error"].endswith("add --accept weights-reloaded")
+    assert not (tmp_path / "model.pt").exists()
 
 
 @pytest.fixture
@@ -266,8 +283,12 @@ def doubtful_script(write_script, tmp_path, monkeypatch):
 
 @pytest.mark.tier("release")
 def test_quiet_keeps_the_warnings(doubtful_script):
+    options = {"data": ["north.pt", "south.pt"], "arguments": [0.05], "quiet": True}
+
+    with pytest.raises(FindingError, match=r"all sites: .* without opening your data"):
+        lepton.simulate("train.py", **options)
     with pytest.warns(UserWarning, match="NOISE_SCALE|all sites: .* without opening your data") as caught:
-        result = lepton.simulate("train.py", ["north.pt", "south.pt"], arguments=[0.05], quiet=True)
+        result = lepton.simulate("train.py", **options, accept=["data-not-opened"])
 
     assert [warning.filename for warning in caught] == [__file__] * 2
     assert not any(text in note for note in result.notes for text in ("s3cret", "has no label", "minimum row counts"))
@@ -275,7 +296,9 @@ def test_quiet_keeps_the_warnings(doubtful_script):
 
 @pytest.mark.tier("release")
 def test_the_quiet_command_prints_each_warning_once(doubtful_script):
-    ended = subprocess.run(command("--quiet", "--json"), capture_output=True, text=True, check=True)
+    words = command("--quiet", "--json", "--accept", "data-not-opened")
+
+    ended = subprocess.run(words, capture_output=True, text=True, check=True)
 
     assert json.loads(ended.stdout)["score"] is not None
     assert [ended.stderr.count(text) for text in ("warning: ", "NOISE_SCALE", "without opening")] == [2, 1, 1]

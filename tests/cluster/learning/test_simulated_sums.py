@@ -11,6 +11,7 @@ from node.app.authoring.drafts.script import draft_script
 from node.app.authoring.files.job_proposal import JobFileError
 from node.app.authoring.files.jobfile import read_proposal
 from node.app.authoring.files.script_features import require_protocol
+from node.base.findings.acceptance import FindingError
 from node.learning.spec.job import JobSpec
 from tests.tools.script_sums import SCRIPT, expected, write_site
 
@@ -46,7 +47,7 @@ def test_simulated_sites_get_the_pooled_statistics_and_other_buffers_are_named(s
     (tmp_path / "train.py").write_text(SCRIPT.replace("optimizer =", own_buffer))
 
     with pytest.warns(UserWarning, match="^site1: the job replaces this member's values of `own` with") as warnings:
-        lepton.simulate("train.py", sites, outputs="result")
+        lepton.simulate("train.py", sites, outputs="result", accept=["buffers-differ"])
 
     used = [json.loads(path.read_text()) for path in tmp_path.rglob("used.json")]
     assert used == [expected(sites)] * 2
@@ -93,5 +94,5 @@ def test_a_member_names_a_parameter_whose_dependence_the_draft_missed(sites, tmp
     text = SMALL.replace("LINE", "np.load(lepton.data_path())\nmodel.bias.data.fill_(float(n == 8))")
     (tmp_path / "train.py").write_text(text.replace("    pass", "    model.weight.data += 0.1"))
 
-    with pytest.warns(UserWarning, match="builds `bias` differently with the totals of lepton.sum"):
+    with pytest.raises(FindingError, match=r"builds `bias` differently with the totals of lepton\.sum"):
         lepton.simulate("train.py", sites)

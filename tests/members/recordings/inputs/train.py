@@ -2,6 +2,7 @@ import torch
 
 import lepton
 
+open(lepton.data_path("rows.csv")).close()
 model = torch.nn.Linear(2, 1, bias=False)
 torch.nn.init.zeros_(model.weight)
 

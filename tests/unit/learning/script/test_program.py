@@ -8,7 +8,7 @@ from node.learning.adapter.stand_in import StandIn
 from node.learning.script import program
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import Layout
-from node.learning.spec.variables import WORKERS_VARIABLE
+from node.learning.spec.variables import ROUNDS_VARIABLE, WORKERS_VARIABLE
 from tests.members.test_folder_programs import write
 
 NAME = "_orig_mod.weight"
@@ -31,6 +31,12 @@ for _ in lepton.rounds(model, examples=5):
     fail("in")
     model["_orig_mod"].weight.data += 1
 fail("after")
+"""
+STEPPING = """
+import lepton, torch
+model = torch.nn.ModuleDict({"_orig_mod": torch.nn.Linear(1, 1, bias=False)})
+for epoch in lepton.rounds(model, examples=5):
+    model["_orig_mod"].weight.data += [STEPS][epoch]
 """
 CONFIG = {"script": "train.py", "files": {}, "initial_arrays": "initial", "round": 1}
 
@@ -70,6 +76,21 @@ def test_parameters_outside_the_model_fail_only_a_job_from_a_new_draft(script):
 
     with pytest.raises(ScriptError, match=r"An optimizer trains `head\.weight`, `head\.bias`"):
         script.train(stand_in(), None, CONFIG | {"script_version": 2})
+
+
+@pytest.mark.tier("ci")
+@pytest.mark.parametrize(
+    ("steps", "reported"), [("0, 1, 0, 0", [False] * 4), ("0, 0, 0, 1", [False, True, True, False])]
+)
+def test_only_a_script_that_has_never_trained_is_reported_as_idle(steps, reported, script, tmp_path, monkeypatch):
+    (tmp_path / "program/training-script/train.py").write_text(STEPPING.replace("STEPS", steps))
+    monkeypatch.setenv(ROUNDS_VARIABLE, "4")
+    script.load_data("data", CONFIG)
+
+    for number, is_reported in enumerate(reported, 1):
+        script.train(stand_in(), None, CONFIG | {"round": number})
+
+        assert (program.UNCHANGED in program.site.warnings) is is_reported
 
 
 @pytest.mark.tier("release")

@@ -352,7 +352,7 @@ def test_a_script_can_declare_its_local_parameters(worker, local, capsys):
     assert "An optimizer trains" not in capsys.readouterr().err
 
 
-def test_a_job_from_an_earlier_draft_only_gets_a_warning(worker, capsys):
+def test_a_job_from_an_earlier_draft_gets_a_finding_instead_of_an_error(worker, capsys):
     train_with_head(worker, allows_strays=True)
 
     assert len(worker.updates) == 2

@@ -11,4 +11,9 @@ class Client(NumPyClient):
         return float(np.abs(parameters[0] - 1).sum()), 64, {}
 
 
-app = ClientApp(lambda context: Client().to_client())
+def client_fn(context):
+    open(context.node_config["data-path"]).close()
+    return Client().to_client()
+
+
+app = ClientApp(client_fn)
