@@ -44,6 +44,7 @@ def test_a_command_loads_no_other_command():
     found = subprocess.run([sys.executable, "-P", "-c", look], capture_output=True, text=True, check=True).stdout
 
     parts = (
+        "accepting",
         "basics",
         "common",
         "consent",
