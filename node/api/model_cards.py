@@ -1,12 +1,13 @@
 """Model cards: printable reports on a job's result, which anyone with the genesis file can verify."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
+from node.api.accepting import takes_accept
 from node.api.errors import InvalidArgument
 from node.api.models import Models
 from node.api.session import Session, run_in_thread
@@ -43,8 +44,15 @@ class ModelCards:
         self._session = session
         self._folder = Folder(session.folder)
 
+    @takes_accept
     async def create(
-        self, job: str, *, evaluate: bool = False, data: Path | str | None = None, compare: bool = False
+        self,
+        job: str,
+        *,
+        evaluate: bool = False,
+        data: Path | str | None = None,
+        compare: bool = False,
+        accept: Sequence[str] = (),
     ) -> str:
         """Return the card of a job's result as HTML.
 
@@ -57,6 +65,7 @@ class ModelCards:
             evaluate: Add metrics, and ROC and calibration plots, on this member's validation rows.
             data: Like `evaluate`, but on this labelled file.
             compare: Like `evaluate`, and also train local-only and fine-tuned models to compare with.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Raises:
             InvalidArgument: No job, or more than one, has this prefix; or both `data` and `compare` were given.
@@ -67,7 +76,7 @@ class ModelCards:
         org = self._session.settings.org
         record = await self._read(lambda reader: modelcard.read_record(reader, _find(reader, job)))
         for warning in await self._read(lambda reader: agreement_warnings(reader, record)):
-            self._session.say(warning)
+            self._session.report(warning)
         own = None
         if evaluate or compare or data is not None:
             if org not in record.proposed.terms.participants:

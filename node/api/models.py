@@ -396,7 +396,7 @@ class Models:
             onnx: Return the inputs of the ONNX export instead, for a model with history features.
         """
         # Imported lazily: other calls must not load pyarrow.
-        from node.learning.export.feature_table import feature_table, write_feature_table
+        from node.learning.evaluation.feature_table import feature_table, write_feature_table
 
         if out is not None and Path(out).suffix.lower() != ".parquet":
             raise InvalidArgument(f"--out must be a .parquet file, which keeps the columns' types; got {out}")

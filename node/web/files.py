@@ -3,6 +3,7 @@
 import asyncio
 import tempfile
 import zipfile
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -50,11 +51,11 @@ async def model_card(request: Request) -> Response:
     return await card_file(request, checked["job"])
 
 
-async def card_file(request: Request, job: str) -> Response:
+async def card_file(request: Request, job: str, accept: Sequence[str] = ()) -> Response:
     """The card of a job's result. The caller has checked the user's permission."""
     member: Member = request.app.state.member
     async with request.app.state.exports:
-        page = await member.model_cards.create(job)
+        page = await member.model_cards.create(job, accept=accept)
     request.state.subject = {"job": (await member.jobs.get(job))["id"], "format": "html"}
     return Response(page, media_type="text/html", headers=_attachment(f"card-{job[:8]}.html"))
 

@@ -150,6 +150,7 @@ def _series_rows(recipe: Recipe, translate: Translations) -> list[Row]:
         "history features": translate("History features"),
         "forecast steps": translate("Forecast steps"),
         "latest known values of": translate("Latest known values of"),
+        "forecast bounds": translate("Forecast bounds"),
         "corrects the naive rule": translate("Corrects the naive rule"),
         "weights rows by that rule's past error": translate("Weights rows by that rule's past error"),
         "forecasts the change from": translate("Forecasts the change from"),

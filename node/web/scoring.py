@@ -15,6 +15,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import latest_record
 from node.base.errors import ExplainedError
+from node.base.messages import is_detail
 from node.base.sandbox.sandbox import why_not
 from node.base.threads import run_in_thread
 from node.learning.program.catalog import is_builtin
@@ -116,7 +117,9 @@ async def _predictions(
         reply = await run_worker(request, "predict", model=model, data=data, out=out, **options)
         token = request.app.state.uploads.keep_result(request.state.user, directory, reply["file"])
         on_failure.pop_all()
-    return PageData("predictions.html", "Predictions", {**reply, "job": job, "token": token, "source": Path(data).name})
+    notes = [note for note in reply["notes"] if not is_detail(note)]
+    facts = {**reply, "notes": notes, "job": job, "token": token, "source": Path(data).name}
+    return PageData("predictions.html", "Predictions", facts)
 
 
 def _file_name(data: str) -> str:

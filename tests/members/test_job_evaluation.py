@@ -96,9 +96,10 @@ async def test_a_model_is_scored_at_members_that_did_not_train_it(tmp_path):
         alone = (await proposer.jobs.evaluate(trained, ["m4"])).id
         pooled = (await proposer.jobs.evaluate(trained, ["m2", "m3", "m4"], metrics=["accuracy", "auc"])).id
         await cluster.until_height(cluster["m1"].height)
-        approval = await command(
-            "--dir", cluster["m4"].folder.root, "job", "approve", alone, "--yes", "--data", "rows.csv"
-        )
+        with pytest.raises(DaemonRefused, match="--accept few-examples-scored"):
+            await clients["m4"].jobs.approve(alone, "rows.csv")
+        options = ("--yes", "--data", "rows.csv", "--accept", "few-examples-scored")
+        approval = await command("--dir", cluster["m4"].folder.root, "job", "approve", alone, *options)
         for org in ("m2", "m3", "m4"):
             await clients[org].jobs.approve(pooled, "rows.csv")
         single, several = await ended(proposer, alone), await ended(proposer, pooled)
@@ -174,7 +175,7 @@ async def test_a_script_is_scored_from_its_model_file(tmp_path):
             job = (await proposer.jobs.evaluate(model, ["m2"], metrics=["loss", "mae", "absent"])).id
             await cluster.until_height(cluster["m1"].height)
             await site.programs.allow(job)
-            await site.jobs.approve(job, data)
+            await site.jobs.approve(job, data, accept=["few-examples-scored"])
             result = await ended(proposer, job)
 
         scores = {name: score["mean"] for name, score in result["evaluation"]["mean_scores"].items()}

@@ -9,6 +9,7 @@ import pytest
 
 from node._proto import operator_pb2
 from node.api import DaemonRefused, InvalidArgument, Member
+from node.base.findings.acceptance import FindingError
 from node.edge.rpc import OperatorClient
 from node.edge.rpc.socket import socket_path
 from node.learning.spec.modelfile import open_model
@@ -109,7 +110,9 @@ async def test_a_dry_run_warns_and_takes_the_same_options(tmp_path):
     (job := tmp_path / "job.json").write_text(json.dumps(job_of(LOGISTIC)))
     async with Member(tmp_path / "member") as member:
         clean = (await member.jobs.try_out(job, tmp_path / "clean.csv")).trial
-        coded = (await member.jobs.try_out(job, tmp_path / "coded.csv")).trial
+        with pytest.raises(FindingError, match=r"would stop.*--missing weight=999"):
+            await member.jobs.try_out(job, tmp_path / "coded.csv")
+        coded = (await member.jobs.try_out(job, tmp_path / "coded.csv", real=["weight=999"])).trial
         declared = (await member.jobs.try_out(job, tmp_path / "coded.csv", missing=["weight=999"])).trial
 
         (tmp_path / "program.py").write_text("def load_data(path, config): ...\ndef build_model(config): ...\n")
@@ -119,7 +122,6 @@ async def test_a_dry_run_warns_and_takes_the_same_options(tmp_path):
         with pytest.raises(InvalidArgument, match="cannot apply --missing weight=999"):
             await member.jobs.try_out(job, tmp_path / "coded.csv", missing=["weight=999"])
 
-    assert "--missing weight=999" in coded.notes[0]
     assert not any("would stop" in note for note in declared.notes)
     assert declared.held_out == clean.held_out != coded.held_out
 

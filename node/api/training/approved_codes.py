@@ -6,6 +6,7 @@ from pathlib import Path
 from node.api.errors import InvalidArgument
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.read_hints import as_options, code_hints, describe_inapplicable
 from node.base.types import Digest
 from node.learning.data.table import required_columns
@@ -57,7 +58,10 @@ def with_approved_codes(
             )
     if missing:
         options = as_options(code_hints(missing))
-        note(f"using {options}, as in your approval of this job. For a value that is real in this file, pass --real")
+        template = (
+            "using {options}, as in your approval of this job. For a value that is real in this file, pass --real"
+        )
+        note(Message.finding("approved-codes-used", template, options=options))
     return (*hints, *code_hints(missing, real))
 
 

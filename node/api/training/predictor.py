@@ -16,6 +16,7 @@ from node.learning.evaluation.series.intervals import require_intervals
 from node.learning.evaluation.thresholds import Threshold
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
+from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.worker import one_shot
 
 
@@ -51,5 +52,8 @@ class Predictor:
             bounds, texts = interval_columns(model, source, answers, self._interval, say, read_as=hints, future=future)
             columns |= bounds
             meanings |= texts
-        steps = future_steps(self._spec.recipe, source, hints) if future else None
+        steps = None
+        if future:
+            categories = read_preprocessing(open_model(model)[0]).categories
+            steps = future_steps(self._spec.recipe, source, hints, categories)
         return Predictions(answers, columns, meanings, source, self._spec.loads_data, steps=steps)

@@ -7,7 +7,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from node.app.authoring.files.forecast_job import why_no_steps
+from node.app.authoring.files.forecast_job import why_series_too_new
 from node.app.authoring.files.job_forms import why_no_site_arguments, why_not_unwrapped
 from node.app.authoring.files.job_proposal import JobProposal
 from node.app.authoring.files.jobfile import DEADLINE_MS
@@ -52,7 +52,7 @@ class EvaluationProposal(JobProposal):
                 f"a model with a group, a time or a time zone needs protocol version {SERIES_SINCE}; to adopt it, "
                 "run: lepton network upgrade"
             )
-        for why_too_new in (why_not_unwrapped, why_no_site_arguments, why_no_steps):
+        for why_too_new in (why_not_unwrapped, why_no_site_arguments, why_series_too_new):
             if problem := why_too_new(spec.recipe, protocol):
                 raise EvaluationError(problem)
         terms = replace(self.terms, recipe=spec.for_ledger())

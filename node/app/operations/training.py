@@ -240,7 +240,7 @@ ROWS: Final = (
         "model_cards.create",
         Rule(("viewer", "auditor", "approver"), assigned="job"),
         "metrics",
-        Read("The verifiable card of a job's result, in HTML.", bytes, _JOB),
+        Read("The verifiable card of a job's result, in HTML.", bytes, _JOB, {"accept": Accept}),
         commands=("model card",),
     ),
 )

@@ -20,7 +20,7 @@ from pydantic_core import to_jsonable_python
 
 from node.app.authoring.files.checks.compute import task_problems
 from node.app.authoring.files.checks.values import duration_problems
-from node.app.authoring.files.forecast_job import without_steps
+from node.app.authoring.files.forecast_job import series_for_protocol
 from node.app.authoring.files.job_forms import form_of, without_zones
 from node.app.authoring.files.jobfile import read_job_file
 from node.app.consent.datasets.copies import identity_of
@@ -58,7 +58,7 @@ from node.engine.tasks.documents import (
     write_inputs,
 )
 from node.learning.spec.families import family_of
-from node.learning.spec.history import EVERY_STEP_SINCE, SERIES_FIELDS, SERIES_SINCE
+from node.learning.spec.history import FALLBACK_SINCE, SERIES_FIELDS, SERIES_SINCE
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.split_rule import FOLLOWS_SPLIT
@@ -157,7 +157,7 @@ def prepare(
     task_file: TaskFile,
     bases: dict[str, Digest | None],
     stored: NewInputs | None = None,
-    protocol: int = EVERY_STEP_SINCE,
+    protocol: int = FALLBACK_SINCE,
     warn: Callable[[str], None] = lambda _message: None,
     *,
     is_remote: bool = False,
@@ -259,7 +259,7 @@ def _store_files(
             raise TaskFileError(
                 f"{path}: more than {INPUT_FILES_MAX} files and pieces: use fewer files or larger pieces"
             )
-        if task_file.program in ("search", "validate", "train") and protocol < EVERY_STEP_SINCE:
+        if task_file.program in ("search", "validate", "train") and protocol < FALLBACK_SINCE:
             files = [_older_job(file, protocol, Path(folder), warn) if _is_job(file) else file for file in files]
         digests = {file.name: stored.keep(_content(file)) for file in files}
     return digests, [part.name for part in parts]
@@ -318,7 +318,7 @@ def _older_job(file: Path, protocol: int, folder: Path, warn: Callable[[str], No
             "lepton network upgrade"
         )
     recipe, _ = without_zones(job["recipe"], protocol)
-    recipe, notes = without_steps(recipe, protocol, is_private="privacy" in job)
+    recipe, notes = series_for_protocol(recipe, protocol, is_private="privacy" in job)
     for note in notes:
         warn(note)
     if recipe == job["recipe"]:

@@ -8,7 +8,8 @@ from typing import Annotated
 
 import typer
 
-from node.cli.basics import CommandError, print_json, print_note, print_table, print_text, sanitize, write_out
+from node.base.messages import Message
+from node.cli.basics import Accept, CommandError, print_json, print_note, print_table, print_text, sanitize, write_out
 from node.cli.common import call_member
 
 
@@ -23,6 +24,7 @@ def card(
     compare: Annotated[
         bool, typer.Option("--compare", help="Like --evaluate, and train local-only and fine-tuned models to compare.")
     ] = False,
+    accept: Accept = None,
 ) -> None:
     """Write a printable model card that an auditor can verify offline.
 
@@ -39,7 +41,10 @@ def card(
     if out.suffix.lower() not in (".html", ".htm", ""):
         raise CommandError(f"a model card is an HTML file, so name it like card.html, not {out.name}")
     page = call_member(
-        context.obj, lambda member: member.model_cards.create(job, evaluate=evaluate, data=data, compare=compare)
+        context.obj,
+        lambda member: member.model_cards.create(
+            job, evaluate=evaluate, data=data, compare=compare, accept=accept or ()
+        ),
     )
     write_out(out, page)
     if evaluate or compare or data is not None:
@@ -87,7 +92,7 @@ def show_verified_card(path: Path, genesis: Path, model: Path | None, *, as_json
         rows.append(("differential privacy", f"per {describe_unit(verified.privacy_unit)}"))
     print_table("", ["", ""], [(label, sanitize(value, keep_newlines=False)) for label, value in rows])
     for warning in verified.warnings:
-        print_text(f"WARNING: {warning}")
+        print_text(Message.finding("card-format-outdated", "{statement}", statement=warning))
     if verified.state == "failed":
         print_text("The job FAILED before it was complete; the card gives the reason.")
     counts = "Row counts" if verified.privacy_unit is None else f"Counts of {counted_noun(verified.privacy_unit)}"

@@ -19,7 +19,7 @@ from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, 
 from node.learning.evaluation.reports import MODEL_TITLES, NAIVE_METRIC_TITLES, Estimate, ModelComparison, ModelReport
 from node.ledger.contracts.training import ROUNDS_MAX
 
-FINE_TUNED_WARNING = (
+FINE_TUNED_CAVEAT = (
     "It is not the model that the network agreed on. It is not differentially private, and can reveal the rows that "
     "it was fine-tuned on."
 )
@@ -179,11 +179,11 @@ def finetune(
     for note in comparison.notes:
         print_note(note)
     if json:
-        print_note(f"saved the fine-tuned model to {path}. {FINE_TUNED_WARNING}")
+        print_note(f"saved the fine-tuned model to {path}. {FINE_TUNED_CAVEAT}")
         print_json({**asdict(comparison), "path": str(path)})
         return
     _print_comparison(comparison)
-    print_text(f"Saved the fine-tuned model to {path}. {FINE_TUNED_WARNING}")
+    print_text(f"Saved the fine-tuned model to {path}. {FINE_TUNED_CAVEAT}")
 
 
 def _verdict(report: ModelReport, noun: str) -> str:

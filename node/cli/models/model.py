@@ -32,7 +32,7 @@ from node.cli.daemon import print_truncation_hint
 from node.cli.jobs.draft_options import Missing, ReadAs, Real
 from node.cli.jobs.metrics import number
 from node.cli.models.card import card
-from node.cli.models.evaluation import FINE_TUNED_WARNING, evaluate, finetune
+from node.cli.models.evaluation import FINE_TUNED_CAVEAT, evaluate, finetune
 from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_command, model_source
 from node.cli.models.prediction import predict
 from node.learning.spec.job import JobSpec
@@ -133,7 +133,7 @@ def show(
     if privacy := describe_privacy(recipe):
         rows.append(("differential privacy", privacy))
     if base := info.preparation.get("fine_tuned_from"):
-        rows.append(("fine-tuned locally", f"from model {base}. {FINE_TUNED_WARNING}"))
+        rows.append(("fine-tuned locally", f"from model {base}. {FINE_TUNED_CAVEAT}"))
     if info.trees is None:
         rows.append(("preprocessing", jsonlib.dumps(_without_source(info.preparation), indent=1, ensure_ascii=False)))
     print_table(str(info.path), ["", ""], rows)

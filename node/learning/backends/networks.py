@@ -15,7 +15,7 @@ from node.learning.backends.interface import Backend, Contribution, DryRun, Loca
 from node.learning.backends.network_checks import dry_run_network, probability_warnings
 from node.learning.backends.network_tuning import NetworkTuner
 from node.learning.backends.scaling import initial_model
-from node.learning.data.anchors import restored
+from node.learning.data.anchors import bounds_of, restored
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.features import Features, features_of, labels_of, lazy_features_of, training_data, weights_of
 from node.learning.data.holdout import split_holdout
@@ -120,7 +120,7 @@ class NetworkBackend(Backend[NetworkData]):
         if rows.examples is not None and rows.examples.is_stream and rows.examples.dataset.shuffles:
             raise ProgramError(SHUFFLED_STREAM)
         outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
-        if preprocessing.recipe.anchor is not None:
+        if preprocessing.recipe.anchor is not None or bounds_of(preprocessing.recipe):
             return list(restored(preprocessing, rows, np.array(outputs)))
         if preprocessing.recipe.label is not None:
             if dropped := [index for index, output in enumerate(outputs) if output is None]:

@@ -14,7 +14,7 @@ from node.base.ml.ports import LearnerError
 from node.learning.backends.interface import Backend, Boosted, Contribution, DryRun, LocalJob, Model, Source, Step
 from node.learning.backends.scaling import local_scaling
 from node.learning.backends.tree_tuning import TreeTuner
-from node.learning.data.anchors import offsets_of, restored
+from node.learning.data.anchors import clipped, offsets_of, restored
 from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.export.xgboost_json import write_xgboost
@@ -81,7 +81,7 @@ class TreeRows:
         if (rows := self._table.held_out) is not None and rows.labels is not None:
             return evaluate_numbers(rows.labels, restored(self._preprocessing, rows, outputs[:, 0]))
         if isinstance(recipe.label, Numeric):
-            return evaluate_numbers(labels, outputs[:, 0])
+            return evaluate_numbers(labels, clipped(recipe, outputs[:, 0]))
         if not recipe.classes:
             return evaluate(labels, outputs[:, 0])
         return evaluate_classes(labels, outputs if outputs.shape[1] > 1 else np.hstack([1 - outputs, outputs]))
@@ -108,7 +108,9 @@ class TreeBackend(Backend[TreeRows]):
     def predict(self, model: Model, rows: Rows, note: Callable[[str], None]) -> NDArray[np.float64]:
         preprocessing, parameters = model
         outputs = forest_outputs(preprocessing.recipe, decode_forest(parameters), rows)
-        return outputs if preprocessing.recipe.naive is None else restored(preprocessing, rows, outputs)
+        if preprocessing.recipe.naive is None:
+            return clipped(preprocessing.recipe, outputs)
+        return restored(preprocessing, rows, outputs)
 
     def notes_on_categories(self, model: Model, rows: Rows) -> list[str]:
         return notes_on_rare(model[0].recipe, decode_forest(model[1]).features, rows)

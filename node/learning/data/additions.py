@@ -1,9 +1,11 @@
 """Chooses the categories that a member adds to a job's open columns, and explains the effect on its rows."""
 
+from collections.abc import Mapping, Sequence
+
 import numpy as np
 
 from node.base.messages import Message
-from node.learning.data.advice import examples_of, rows_have
+from node.learning.data.advice import examples_of, rows_have, unknown_categories
 from node.learning.data.range_errors import NO_SHARED_CATEGORY
 from node.learning.data.rows import MISSING, Rows
 from node.learning.spec.columns import Categorical
@@ -71,19 +73,27 @@ def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
             )
         elif left_out:
             parts.append(f"{rows_have(left_out)} an unlisted category, which is ignored unless the model has it")
-        if parts:
-            notes.append(f"column {column.name}: {'; '.join(parts)}")
+        description = "; ".join(parts)
+        if added:
+            template = "column {column}: {description}"
+            notes.append(Message.finding("categories-shared", template, column=column.name, description=description))
+        elif parts:
+            notes.append(unknown_categories(column.name, left_out, rows.count, description))
     return notes
 
 
-def coded_differently(recipe: Recipe, rows: Rows) -> dict[str, str]:
-    """Return a reason for each open column that seems to have other names for all categories, such as 1 for male."""
+def coded_differently(recipe: Recipe, rows: Rows, trained: Mapping[str, Sequence[str]] | None = None) -> dict[str, str]:
+    """Return a reason for each open column that seems to have other names for all categories, such as 1 for male.
+
+    `trained` has a model's categories, which include those that members added.
+    """
     reasons = {}
     for column in recipe.columns:
         if not isinstance(column, Categorical) or not column.open:
             continue
         codes, name = rows.codes[column.name], column.name
-        if ((codes >= 0) & (codes < len(column.categories))).any():
+        known = column.categories if trained is None else (*column.categories, *trained[name])
+        if np.isin(codes, [rows.code_of(column, category) for category in known]).any():
             continue
         counts = rows.undeclared[name].counts(codes)
         if why := why_coded_differently(name, column.categories, counts, is_labelled=name in rows.value_labelled):
@@ -103,10 +113,9 @@ def notes_on_unseen(preprocessing: Preprocessing, rows: Rows) -> list[str]:
         if isinstance(column, Categorical) and column.name in rows.undeclared:
             known = (*column.categories, *preprocessing.categories[column.name])
             if unseen := rows.counts_except(column, known):
-                notes.append(
-                    f"column {column.name}: {rows_have(sum(unseen.values()))} a category that the model does not know, "
-                    f"and ignores{examples_of(unseen, known)}"
-                )
+                count = sum(unseen.values())
+                text = f"{rows_have(count)} a category that the model does not know, and ignores"
+                notes.append(unknown_categories(column.name, count, rows.count, text + examples_of(unseen, known)))
     return notes
 
 

@@ -16,6 +16,8 @@ from node.tables.value_labels import is_nonresponse, why_coded_differently
 
 SHOWN_ROWS_MIN: Final = 5
 """Errors quote an unknown category only if it has this many rows. A rarer value could identify a person."""
+NOTABLE_SHARE_MIN: Final = 0.1
+"""If fewer of the rows lack a label or a known category, that is ordinary, and only a detail."""
 _SHOWN_CLASSES_MAX: Final = 20
 _EXAMPLES_MAX: Final = 3
 _EXAMPLE_CHARACTERS_MAX: Final = 40
@@ -24,6 +26,17 @@ _EXAMPLE_CHARACTERS_MAX: Final = 40
 def rows_have(count: int | np.integer) -> str:
     """The start of a note about this many rows."""
     return "1 row has" if count == 1 else f"{count:,} rows have"
+
+
+def is_notable(count: int, total: int) -> bool:
+    """Whether this many of the rows deserve a note without `--verbose`."""
+    return count >= NOTABLE_SHARE_MIN * total
+
+
+def unknown_categories(column: str, count: int, total: int, description: str) -> str:
+    """The finding that `count` of `total` rows have categories that a model doesn't use."""
+    code = "categories-unknown" if is_notable(count, total) else "categories-rare"
+    return Message.finding(code, "column {column}: {description}", column=column, description=description)
 
 
 def examples_of(rows: Mapping[str, int], categories: Sequence[str] = ()) -> str:

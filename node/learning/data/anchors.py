@@ -41,11 +41,23 @@ def starts_of(preprocessing: Preprocessing, rows: Rows) -> Floats | None:
 
 
 def restored(preprocessing: Preprocessing, rows: Rows, outputs: Floats) -> Floats:
-    """Undo `targets_of` for a model's outputs, except those of trees with `relative`."""
+    """Undo `targets_of` for a model's outputs, except those of trees with `relative`, and apply the bounds."""
     recipe = preprocessing.recipe
     if (starts := starts_of(preprocessing, rows)) is None:
-        return outputs
-    return starts + (outputs if recipe.naive is None else outputs * scales_of(recipe, rows))
+        return clipped(recipe, outputs)
+    changes = outputs if recipe.naive is None else outputs * scales_of(recipe, rows)
+    return clipped(recipe, starts + changes)
+
+
+def bounds_of(recipe: Recipe) -> tuple[float, float] | None:
+    """Return the least and the greatest value of a forecast, if the recipe limits it."""
+    return None if recipe.history is None else recipe.history.bounds
+
+
+def clipped(recipe: Recipe, forecasts: Floats) -> Floats:
+    """Limit values in the label's units to its bounds. NaN stays."""
+    bounds = bounds_of(recipe)
+    return forecasts if bounds is None else forecasts.clip(*bounds)
 
 
 def offsets_of(anchors: Floats, base: float) -> Floats:

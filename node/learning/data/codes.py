@@ -8,9 +8,10 @@ from typing import Final
 import numpy as np
 
 from node.base.messages import Message
+from node.learning.data.additions import coded_differently
 from node.learning.data.arrays import Floats
 from node.learning.data.range_errors import range_findings
-from node.learning.data.ranges import outside_model, why_label_is_far
+from node.learning.data.ranges import outside_bounds, outside_model, why_label_is_far
 from node.learning.data.rows import Rows, untransformed
 from node.learning.data.survival import times_and_events
 from node.learning.spec.columns import Numeric, Survival
@@ -46,11 +47,12 @@ def code_warnings(recipe: Recipe, rows: Rows) -> list[str]:
 def check_inputs(preprocessing: Preprocessing, rows: Rows) -> list[str]:
     """Return the findings about a model's inputs, and about the labels that it uses as history."""
     recipe = preprocessing.recipe
-    outside = outside_model(preprocessing, rows)
+    outside = coded_differently(recipe, rows, preprocessing.categories) | outside_model(preprocessing, rows)
     if rows.labels is None and recipe.lags_label:
         rows = replace(rows, labels=rows.label_history)
     if recipe.lags_label and rows.labels is not None and (reason := why_label_is_far(preprocessing, rows.labels)):
         outside.setdefault(recipe.label_name, reason)
+    outside = outside_bounds(recipe, rows) | outside
     return [*range_findings(outside), *_code_findings(codes_for_model(preprocessing, rows))]
 
 

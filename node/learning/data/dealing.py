@@ -23,7 +23,7 @@ _GROUPS_MIN: Final = 2
 
 def table_splitter(recipe: Recipe, table: pa.Table, path: Path, read_as: Sequence[str]) -> Splitter:
     """The splitter of all rows that `read_table` read from `path`. Raises `LearnerError`."""
-    timeline = _timeline(table, recipe.group, recipe.time)
+    timeline = _timeline(recipe, table, recipe.group, recipe.time)
     return Splitter(recipe, Rows(len(table), {}, {}, None, (), read_as=tuple(read_as), timeline=timeline), path)
 
 
@@ -41,7 +41,7 @@ def deal_table(
         return deal(classes, count, skew, seed)
     rule = split_rule(recipe)
     column = rule.column if isinstance(rule, ByGroup) else recipe.group
-    if (timeline := _timeline(table, column, None)) is not None:
+    if (timeline := _timeline(recipe, table, column, None)) is not None:
         # A row without an id is a group of its own.
         ids = np.where(timeline.groups < 0, -1 - np.arange(len(table)), timeline.groups)
         distinct, groups = np.unique(ids, return_inverse=True)
@@ -60,7 +60,7 @@ def deal_table(
                 f"Column {column} has too few groups ({len(distinct)}) for {count} members, who each get whole "
                 "groups. Use fewer members."
             )
-    if (timeline := _timeline(table, None, recipe.time)) is None:
+    if (timeline := _timeline(recipe, table, None, recipe.time)) is None:
         return deal(classes, count, skew, seed)
     if skew is not None:
         raise LearnerError(f"Each member gets one period of {recipe.time}, so --skew cannot apply. Remove it.")
@@ -70,14 +70,15 @@ def deal_table(
     return places
 
 
-def _timeline(table: pa.Table, group: str | None, time: str | None) -> Timeline | None:
+def _timeline(recipe: Recipe, table: pa.Table, group: str | None, time: str | None) -> Timeline | None:
     """None unless the table has these columns. The job reports what is missing or invalid, if it needs them."""
     names = [name for name in (group, time) if name is not None]
     renames = match_names(names, table.column_names)
     table = table.rename_columns([renames.get(name, name) for name in table.column_names])
     if not names or not set(names) <= set(table.column_names):
         return None
-    return parse_timeline(table, np.arange(1, len(table) + 1), group, time, lenient=True)
+    folds = recipe.fold_groups and group == recipe.group
+    return parse_timeline(table, np.arange(1, len(table) + 1), group, time, lenient=True, folds=folds)
 
 
 def _commonest(classes: np.ndarray[Any, Any], groups: Indices) -> Indices:

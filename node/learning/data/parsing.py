@@ -6,7 +6,7 @@ because they end up in logs.
 
 import shlex
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, assert_never
 
@@ -26,18 +26,19 @@ from node.learning.data.advice import (
     examples_of,
     missing_options,
     rows_have,
+    unknown_categories,
 )
 from node.learning.data.arrays import Codes, Floats, Mask, RowNumbers
+from node.learning.data.cell_notes import checkbox_notes, date_notes, respelled_categories
 from node.learning.data.rows import MISSING, UNKNOWN, Rows, transformed
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
-from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
+from node.learning.spec.columns import Categorical, Column, Date, Numeric, Survival
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES
 from node.tables import as_text, cause_of, plain, typed
-from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, count_marks, is_checkbox, ticks
-from node.tables.compact_dates import placeholder_dates
+from node.tables.checkboxes import ticks
 from node.tables.diagnostics import are_bands
 from node.tables.matcher import EXACT_INTEGER_MAX, Legacy, Matcher, cell_texts
 from node.tables.notation import DAY_OR_MONTH_FIRST
@@ -148,9 +149,9 @@ def parse_rows(
             codes[declared.name] = column_codes
             empty = bool((column_codes == MISSING).all())
         if empty:
-            notes.append(Message.note("column-empty", "column {column}: no values", column=declared.name))
-        elif doubt := _checkbox_doubt(declared, column):
-            notes.append(f"column {declared.name}: {doubt}")
+            notes.append(Message.finding("column-empty", "column {column}: no values", column=declared.name))
+        else:
+            notes += checkbox_notes(declared, column.cells)
     labels = weights = None
     if labelled:
         labels = _labels(recipe, table, rows, matching, notes)
@@ -230,14 +231,7 @@ def _seconds(declared: Date, column: _Column, notes: list[str]) -> Floats:
         ),
     )
     column.reject_where(times.refused, why_refused(declared.zone))
-    notes += [f"column {column.name} " + remark for remark in placeholder_dates(column.name, column.cells)]
-    if times.shifted.any():
-        notes.append(
-            f"column {column.name}: times with another offset are converted to {declared.zone}, which changes their "
-            'hours. To keep local hours, the job must name a time zone, such as zone = "Europe/Berlin"'
-        )
-    if declared.zone is None and column.matching.file_zone:
-        notes.append(f"column {column.name}: the job records no time zone, so yours does not change the hours")
+    notes += date_notes(declared, column.cells, times.shifted, column.matching.file_zone)
     return np.floor(times.local)
 
 
@@ -341,20 +335,14 @@ def _match(declared: Categorical, column: _Column) -> _Matched:
     return _Matched(codes, pa.array(names, pa.string()).take(indices[codes == UNKNOWN]), respelled)
 
 
-def _category_notes(declared: Categorical, matched: _Matched, codes: Codes) -> list[str]:
-    notes = []
+def _category_notes(declared: Categorical, matched: _Matched, codes: Codes) -> Iterator[str]:
     if matched.respelled:
-        notes.append(
-            f"column {declared.name}: {rows_have(matched.respelled.total())} another spelling of a category, and "
-            f"{'is' if matched.respelled.total() == 1 else 'are'} read as that category{examples_of(matched.respelled)}"
-        )
+        yield respelled_categories(declared.name, matched.respelled)
     if (is_unknown := codes[matched.codes == UNKNOWN] == UNKNOWN).any():
         counts = Counter(matched.unknown.filter(pa.array(is_unknown)).to_pylist())
-        notes.append(
-            f"column {declared.name}: {rows_have(counts.total())} a category that is not in the recipe"
-            + examples_of(counts, declared.categories)
-        )
-    return notes
+        text = f"{rows_have(counts.total())} a category that is not in the recipe"
+        text += examples_of(counts, declared.categories)
+        yield unknown_categories(declared.name, counts.total(), len(codes), text)
 
 
 def _require_known(declared: Categorical, matched: _Matched, is_private: bool) -> None:
@@ -391,13 +379,6 @@ def _ticks(column: _Column) -> Codes:
     values, invalid = ticks(column.cells)
     column.reject_where(invalid, "a checkbox must be empty, yes or no, or have one kind of mark, such as 1 or x")
     return np.where(values, BOOLEAN_CATEGORIES.index("true"), BOOLEAN_CATEGORIES.index("false")).astype(np.int32)
-
-
-def _checkbox_doubt(declared: Column, column: _Column) -> str:
-    """Say so if the job and the file seem to mean different things by an empty cell."""
-    if isinstance(declared, Boolean) and declared.checkbox:
-        return count_marks(column.cells).doubt
-    return UNDECLARED if len(column.cells) >= NOTED_ROWS_MIN and is_checkbox(column.name, column.cells) else ""
 
 
 def survival_labels(label: Survival, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floats:

@@ -9,10 +9,14 @@ from typing import Final
 
 import numpy as np
 
+from node.base.messages import Message
+from node.learning.data.anchors import bounds_of
 from node.learning.data.arrays import Floats
+from node.learning.data.range_errors import BEYOND_BOUNDS
 from node.learning.data.rows import Rows, transformed, untransformed
 from node.learning.spec.columns import Numeric
 from node.learning.spec.distribution import differs, format_value
+from node.learning.spec.history_text import describe_bounds
 from node.learning.spec.preprocessing import Preprocessing, Standardization
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import MEAN_STEPS, NEUTRAL_SCALING
@@ -33,6 +37,9 @@ OUTLIERS_MAX: Final = 2
 SMALLEST_UNITS_MIN: Final = 100
 """A model that corrects a naive rule works in each series' own scale, which is at least the label's smallest unit. Only
 labels of fewer such units can mislead it."""
+UNIT_TOLERANCE: Final = 1e-6
+OUT_OF_BOUNDS_SHARE_MAX: Final = 0.02
+"""A few labels may be beyond a forecast's bounds, such as a correction or a return in a count of sales."""
 
 
 def outside_recipe(recipe: Recipe, rows: Rows) -> dict[str, str]:
@@ -65,6 +72,20 @@ def outside_model(preprocessing: Preprocessing, rows: Rows) -> dict[str, str]:
     return reasons
 
 
+def outside_bounds(recipe: Recipe, rows: Rows) -> dict[str, str]:
+    """Return a reason for the label if many of its values are beyond the bounds to which forecasts are clipped."""
+    bounds = bounds_of(recipe)
+    if bounds is None or rows.labels is None or not isinstance(recipe.label, Numeric):
+        return {}
+    values = untransformed(recipe.label, _present(rows.labels))
+    is_inside = np.isclose(values, values.clip(*bounds))
+    count = np.count_nonzero(~is_inside)
+    if count < ROWS_MIN or count <= OUT_OF_BOUNDS_SHARE_MAX * len(values):
+        return {}
+    reason = f"{count / len(values):.0%} of the values violate the forecast's bounds, {describe_bounds(recipe)}"
+    return {recipe.label_name: Message.note(BEYOND_BOUNDS, "{reason}", reason=reason)}
+
+
 def why_label_is_far(preprocessing: Preprocessing, labels: Floats) -> str:
     """Return a reason if a forecast's earlier labels are far from the training distribution."""
     recipe = preprocessing.recipe
@@ -75,6 +96,9 @@ def why_label_is_far(preprocessing: Preprocessing, labels: Floats) -> str:
         least = min(abs(scaling.mean), SMALLEST_UNITS_MIN * recipe.naive.smallest_unit)
         if np.abs(present).mean() > least:
             return ""
+        units = present / recipe.naive.smallest_unit
+        if np.allclose(units, np.rint(units), rtol=0, atol=UNIT_TOLERANCE):
+            return ""  # A larger unit would give fractions, so this is only a small series.
     return _why_far(recipe, recipe.label, labels, scaling)
 
 

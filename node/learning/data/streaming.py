@@ -28,6 +28,7 @@ from node.learning.data.table import (
     require_labels,
     timeline_of,
     with_exclusions,
+    with_timeline,
 )
 from node.learning.data.undeclared import Undeclared
 from node.learning.spec.columns import Column, Date, Numeric
@@ -247,7 +248,7 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
     )
     if recipe.series_columns:
         keys = pa.concat_tables(cells for cells, _ in file.kept_blocks(recipe.series_columns, is_labelled))
-        resident = replace(resident, timeline=timeline_of(recipe, keys, rows, file.matching))
+        resident = with_timeline(recipe, resident, timeline_of(recipe, keys, rows, file.matching), file.matching)
     return with_exclusions(recipe, resident, is_labelled)
 
 

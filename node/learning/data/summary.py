@@ -15,7 +15,7 @@ from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
 from node.learning.data.holdout import split_holdout
 from node.learning.data.persons import notes_on_unit, published_count, with_persons
-from node.learning.data.ranges import outside_recipe
+from node.learning.data.ranges import outside_bounds, outside_recipe
 from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows
 from node.learning.data.survival import notes_on_events
@@ -26,6 +26,7 @@ from node.learning.spec.recipe import Recipe
 from node.learning.spec.split_rule import ByRow, split_rule
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, merge_blobs, waived_protections
 from node.tables import SuspectedCode, describe_codes
+from node.tables.reader_notes import for_private_work
 
 _SCALE_MAX: Final = 10
 """Usual initializations and learning rates suit targets within this factor of 1."""
@@ -57,7 +58,10 @@ def summarize(
         all_rows = with_persons(recipe, all_rows, data)
         rows, held_out = split_holdout(recipe, all_rows, data, split_key)
         parts = [(recipe, rows)]
-    notes = [*all_rows.notes, *notes_on_additions(recipe, rows), *waived_protections(recipe)]
+    notes = list(all_rows.notes)
+    if recipe.privacy is not None:
+        notes = [for_private_work(note) for note in notes]
+    notes += [*notes_on_additions(recipe, rows), *waived_protections(recipe)]
     notes += notes_on_unit(recipe, all_rows, data)
     if recipe.uses_load_data and held_out is not None and not held_out.count:
         notes.append(
@@ -92,6 +96,8 @@ def summarize(
         are_identical = are_identical and _are_identical(part)
         outside |= outside_recipe(part_recipe, part)
         blobs.append(statistics_of(part_recipe, part))
+    if recipe.privacy is None:
+        outside = outside_bounds(recipe, all_rows) | outside
     if are_identical:
         notes.append(
             f"all {rows.count} examples have identical inputs, so the model cannot learn to tell them apart: check "
@@ -164,7 +170,7 @@ def _notes_on_classes(recipe: Recipe, labels: Floats) -> list[str]:
     else:
         is_trainable = rows_to_train_on(recipe, labels) if recipe.privacy is None else np.ones(len(labels), np.bool_)
         notes = [
-            Message.note(
+            Message.finding(
                 "label-excluded",
                 "column {column}: excluded label {label} from training; it has fewer than {minimum} rows, which an "
                 "update could reveal",

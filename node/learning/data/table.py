@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
@@ -17,6 +17,7 @@ from node import tables
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.read_hints import CELLWISE
+from node.learning.data.advice import is_notable
 from node.learning.data.arrays import Floats, Mask, RowNumbers
 from node.learning.data.cellwise import in_standard_form
 from node.learning.data.history.features import with_history
@@ -38,6 +39,8 @@ from node.tables import (
 )
 from node.tables.checkboxes import UNKNOWN_MARKERS
 from node.tables.matching import match_names
+
+_ID_CHARACTERS_MAX: Final = 40
 
 
 def read_rows(
@@ -174,7 +177,7 @@ def collect_rows(
         table, rows = select_rows(table, rows, kept)
         parsed = parse_rows(recipe, recipe.columns, table, rows, matching, labelled=labelled)
         if labelled and recipe.series_columns:
-            parsed = replace(parsed, timeline=timeline_of(recipe, table, rows, matching))
+            parsed = with_timeline(recipe, parsed, timeline_of(recipe, table, rows, matching), matching)
     parsed = replace(
         parsed,
         reading=opened.notes,
@@ -215,6 +218,7 @@ def timeline_of(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Mat
         recipe.group,
         recipe.time,
         is_dates=is_dates,
+        folds=_folds_groups(recipe, matching),
         zone=declared.zone if isinstance(declared, Date) else None,
         file_zone=matching.file_zone,
     )
@@ -228,6 +232,38 @@ def timeline_of(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Mat
     return timeline
 
 
+def with_timeline(
+    recipe: Recipe, rows: Rows, timeline: Timeline, matching: Matching, *, shows_ids: bool = False
+) -> Rows:
+    """Add the timeline to its rows, with a finding if it has two spellings of one group.
+
+    Only a prediction `shows_ids`, because other readers may have no right to see rows.
+    """
+    if not timeline.namesakes:
+        return replace(rows, timeline=timeline)
+    first, second = timeline.namesakes
+    where = f"rows {first.row} and {second.row}"
+    if shows_ids:
+        where += f" ({first.text[:_ID_CHARACTERS_MAX]!r} and {second.text[:_ID_CHARACTERS_MAX]!r})"
+    if _folds_groups(recipe, matching):
+        template = "column {column}: ids that differ only in case or spacing are one group, such as in {where}"
+        finding = Message.finding("group-spellings-merged", template, column=recipe.group, where=where)
+    else:
+        finding = Message.finding(
+            "group-spellings-differ",
+            "column {column}: {where} have two spellings of one id, which count as two {units}. Use one spelling",
+            column=recipe.group,
+            where=where,
+            units="privacy units" if matching.is_private else "groups in this model",
+        )
+    return replace(rows, timeline=timeline, notes=(*rows.notes, finding))
+
+
+def _folds_groups(recipe: Recipe, matching: Matching) -> bool:
+    """A private job's groups must be its privacy units, whose ids match exactly."""
+    return recipe.fold_groups and not matching.is_private
+
+
 def _parse_log(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matching, examples: Mask | None) -> Rows:
     """Return the `examples` with their labels, or else all rows. Excluded rows are still part of their history."""
     timeline = timeline_of(recipe, table, rows, matching)
@@ -235,7 +271,8 @@ def _parse_log(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matc
         # The time may also be an input, whose parser rejects invalid cells.
         times = pc.if_else(np.isnan(timeline.times), None, plain(table[recipe.time].combine_chunks()))
         table = table.set_column(table.column_names.index(recipe.time), recipe.time, times)
-    log = replace(parse_rows(recipe, recipe.columns, table, rows, matching), timeline=timeline)
+    log = parse_rows(recipe, recipe.columns, table, rows, matching)
+    log = with_timeline(recipe, log, timeline, matching, shows_ids=examples is None)
     labels = all_labels(recipe, table, rows, matching) if recipe.lags_label else None
     log = with_history(recipe, log, labels, "shortest" if examples is None else "drawn")
     if examples is None:
@@ -275,7 +312,10 @@ def with_exclusions(recipe: Recipe, rows: Rows, kept: Mask) -> Rows:
     """Record which of the file's rows `rows` are, and tell the owner how many were excluded."""
     if kept.all():
         return rows
-    note = f"excluded {len(kept) - rows.count:,} of {len(kept):,} rows, in which {_why_excluded(recipe)}"
+    count = len(kept) - rows.count
+    code = "rows-unlabelled" if is_notable(count, len(kept)) else "few-rows-unlabelled"
+    template = "excluded {count:,} of {total:,} rows, in which {reason}"
+    note = Message.finding(code, template, count=count, total=len(kept), reason=_why_excluded(recipe))
     return replace(rows, notes=(note, *rows.notes), kept=kept)
 
 

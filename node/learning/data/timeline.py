@@ -14,11 +14,19 @@ from node.base.ml.ports import LearnerError
 from node.base.time_zones import NO_ZONE
 from node.learning.data.arrays import Floats, Indices, Mask, RowNumbers
 from node.learning.spec.fields import VALUE_MAX
-from node.tables import TableError, as_text, plain, to_canonical_type, typed
+from node.tables import TableError, as_text, fold, plain, to_canonical_type, typed
 from node.tables.layout import is_na
 from node.tables.normalization import normalize_text
 from node.tables.persons import EXACT_ID_MAX, canonical_id
 from node.tables.zones import read_times, why_refused
+
+
+@dataclass(frozen=True, slots=True)
+class Spelling:
+    """A group's id, and the number of the first row that has it."""
+
+    text: str
+    row: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +46,8 @@ class Timeline:
     """What the local clock shows at the `times`, if they are dates."""
     is_wall_clock: bool = False
     """Whether the job's times have no zone. History then goes by `local`, so that converted and local files agree."""
+    namesakes: tuple[Spelling, ...] = ()
+    """The first two ids that differ only in case or spacing, if there are any."""
 
     @property
     def is_placed(self) -> Mask:
@@ -63,17 +73,19 @@ def parse_timeline(
     *,
     is_dates: bool | None = None,
     lenient: bool = False,
+    folds: bool = False,
     zone: str | None = None,
     file_zone: str = "",
 ) -> Timeline:
     """Parse the columns `group` and `time`. `zone` and `file_zone` are those of `read_times`.
 
     By default, the times are a counter if most cells are numbers. An invalid cell raises `LearnerError`, or counts as
-    missing if `lenient`.
+    missing if `lenient`. With `folds`, ids that differ only in case or spacing are one group.
     """
     timeline = Timeline(np.zeros(len(numbers), np.int64), pa.array([""]), np.full(len(numbers), np.nan), False, numbers)
     if group is not None:
         timeline = _with_groups(timeline, _Column(group, table[group].combine_chunks(), numbers, lenient))
+        timeline = _with_namesakes(timeline, folds=folds)
     if time is None:
         return timeline
     column = _Column(time, plain(table[time].combine_chunks()), numbers, lenient)
@@ -120,6 +132,30 @@ def _with_groups(timeline: Timeline, column: _Column) -> Timeline:
         column.reject_where(codes == min(invalid), invalid[min(invalid)])
     ids = pa.array(texts, pa.string()).dictionary_encode()
     return replace(timeline, groups=np.asarray(ids.indices.fill_null(-1), np.int64)[codes], ids=ids.dictionary)
+
+
+def _with_namesakes(timeline: Timeline, *, folds: bool) -> Timeline:
+    """Find the ids that are spellings of one name, and merge them if `folds`."""
+    texts = timeline.ids.to_pylist()
+    codes_by_name: dict[str, list[int]] = {}
+    for code, text in enumerate(texts):
+        codes_by_name.setdefault(fold(text), []).append(code)
+    if len(codes_by_name) == len(texts):
+        return timeline
+    pair = next(codes for codes in codes_by_name.values() if len(codes) > 1)[:2]
+    namesakes = tuple(Spelling(texts[code], int(timeline.numbers[np.argmax(timeline.groups == code)])) for code in pair)
+    if not folds:
+        return replace(timeline, namesakes=namesakes)
+    counts = np.bincount(timeline.groups[timeline.groups >= 0], minlength=len(texts))
+    # The extra entry is for the rows without a group.
+    merged = np.full(len(texts) + 1, -1)
+    ids = []
+    for number, codes in enumerate(codes_by_name.values()):
+        merged[codes] = number
+        # A split hashes the id, so a few mistyped rows must not rename the group.
+        commonest = min(codes, key=lambda code: (-counts[code], texts[code]))
+        ids.append(texts[commonest])
+    return replace(timeline, groups=merged[timeline.groups], ids=pa.array(ids, pa.string()), namesakes=namesakes)
 
 
 def _id_of(value: Any, exact_max: int) -> str | None:

@@ -19,6 +19,7 @@ from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.rows import Rows
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.scoring import evaluate_rows
+from node.learning.evaluation.series.fallback import with_fallback
 from node.learning.evaluation.series.future import read_future
 from node.learning.evaluation.series.future_notes import future_notes, unit_warnings
 from node.learning.evaluation.series.intervals import KNOWN_LABELS_MIN, calibrate_on_latest
@@ -86,7 +87,8 @@ def predict(
             f"these probabilities are not calibrated: the model was trained with {setting}, so it overstates the "
             "classes that have more weight. Use them to rank rows, or train without it to estimate risks"
         )
-    outputs = backend.predict(model, rows.part(selected) if future else rows, note)
+    predicted = rows.part(selected) if future else rows
+    outputs = backend.predict(model, with_fallback(model, rows, predicted, note), note)
     if recipe.label is None:
         return list(outputs)
     return [None if output is None else _for_user(recipe, output) for output in outputs]

@@ -79,10 +79,13 @@ def _prediction(graph: Graph, preprocessing: Preprocessing, outputs: str, is_sta
             scale = Derived(recipe.label_name, "scale", ()).name
             values = graph.add("Mul", [values, graph.add("Where", [is_missing, graph.constant(0), scale])])
         starts = graph.add("Where", [is_missing, graph.constant(preprocessing.label_scaling.mean), recipe.anchor.name])
-        graph.add("Add", [values, starts])
+        values = graph.add("Add", [values, starts])
     if recipe.label.transform == "signed_log":
         size = graph.add("Sub", [graph.add("Exp", [graph.add("Abs", [values])]), graph.constant(1)])
-        graph.add("Mul", [graph.add("Sign", [values]), size])
+        values = graph.add("Mul", [graph.add("Sign", [values]), size])
+    if recipe.history is not None and recipe.history.bounds is not None:
+        low, high = recipe.history.bounds
+        graph.add("Min", [graph.add("Max", [values, graph.constant(low)]), graph.constant(high)])
     return _output(graph, f"{recipe.label_name}_predicted", 1)
 
 

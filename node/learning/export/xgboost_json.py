@@ -20,7 +20,7 @@ from node.learning.export.feature_table import (
 )
 from node.learning.spec.columns import zones_of
 from node.learning.spec.forest import LEAF, Forest, Tree
-from node.learning.spec.history_text import history_definitions
+from node.learning.spec.history_text import describe_bounds, history_definitions
 from node.learning.spec.modelfile import open_forest
 from node.learning.spec.recipe import Recipe
 
@@ -204,6 +204,8 @@ def _description(recipe: Recipe, features: Sequence[ExportedFeature]) -> dict[st
         description["forecast"] = f"{FORECAST_START} + {FORECAST_SCALE} * the prediction"
     elif recipe.anchor is not None:
         description[BASE_MARGIN] = f"{recipe.anchor.name}, or base_score if that is missing"
+    if bounds := describe_bounds(recipe):
+        description["bounds"] = bounds
     return description
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Final, Literal, Self
 from pydantic import Field, model_validator
 
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric
-from node.learning.spec.fields import VALUE_MAX, StrictModel, Text
+from node.learning.spec.fields import VALUE_MAX, Number, StrictModel, Text
 from node.learning.spec.spans import Span, kind_of, length_of
 
 SERIES_SINCE: Final = 6
@@ -17,6 +17,8 @@ SERIES_SINCE: Final = 6
 SERIES_FIELDS: Final = ("group", "time", "horizon", "history")
 EVERY_STEP_SINCE: Final = 7
 """The protocol version from which all members can read `every_step`, `naive` and `recent`."""
+FALLBACK_SINCE: Final = 8
+"""The protocol version from which all members can read `fallback`, `minimum`, `maximum` and `fold_groups`."""
 INPUTS_MAX: Final = 512
 """Limit on a recipe's columns and history features together."""
 SPANS_MAX: Final = 64
@@ -163,7 +165,7 @@ class History(StrictModel):
     the time column is a counter. All spans of a recipe are of one of these three kinds.
     """
 
-    added = ("known", "features", "relative", "every_step", "naive")
+    added = ("known", "features", "relative", "every_step", "naive", "fallback", "minimum", "maximum")
     step: Span
     """The usual span between two rows of a group. A lag accepts a row that is up to half a step early or late."""
     known: tuple[Text, ...] = Field(default=(), max_length=INPUTS_MAX)
@@ -188,6 +190,27 @@ class History(StrictModel):
     rule's mean absolute error so far, or its recent one if that is less, plus `smallest_unit`. Unless the job is
     private, it is also the row's weight.
     """
+    fallback: bool = False
+    """Whether `lepton model predict` returns the `naive` rule at the steps at which it beats the model.
+
+    It compares them on the latest fifth of the log that it is given. The default from protocol version 8.
+    """
+    minimum: Number | None = None
+    """The label's least possible value, such as 0 for a count. Forecasts and their intervals are clipped to it.
+
+    Needs `every_step`, a numeric label and protocol version 8.
+    """
+    maximum: Number | None = None
+    """Likewise, the label's greatest possible value, such as 100 for a percentage."""
+
+    @property
+    def bounds(self) -> tuple[float, float] | None:
+        """The `minimum` and the `maximum`, if either is set. The other is then infinite."""
+        if self.minimum is None and self.maximum is None:
+            return None
+        low = -math.inf if self.minimum is None else self.minimum
+        high = math.inf if self.maximum is None else self.maximum
+        return low, high
 
     def steps_to(self, horizon: Span) -> int:
         """The number of the last step. It is shorter than the others unless the horizon is a multiple of the step."""
@@ -236,6 +259,7 @@ class History(StrictModel):
         if horizon is not None:
             self._check_spans("horizon", [horizon])
         self._check_every_step(horizon)
+        self._check_bounds(sources.get(label))
         for feature in self.derived(label):
             self._check_spans(f"history: {feature.name}", feature.spans)
             _check_source(feature, sources)
@@ -252,8 +276,19 @@ class History(StrictModel):
             raise ValueError("history: with `every_step`, use `naive` instead of `relative`")
         if not self.every_step and (self.naive is not None or any(own.recent for own in self.features)):
             raise ValueError("history: `naive` and `recent` need every_step = true")
+        if self.fallback and self.naive is None:
+            raise ValueError("history: `fallback` needs `naive`; set a rule, or remove it")
         if self.naive is not None and self.naive.span is not None:
             self._check_spans("history: naive", [self.naive.span])
+
+    def _check_bounds(self, label: Column | Label | None) -> None:
+        if self.bounds is None:
+            return
+        if not self.every_step or not isinstance(label, Numeric):
+            raise ValueError("history: `minimum` and `maximum` need every_step = true and a numeric label")
+        low, high = self.bounds
+        if low >= high:
+            raise ValueError("history: `minimum` must be less than `maximum`")
 
     def _check_spans(self, where: str, spans: Sequence[Span]) -> None:
         for span in spans:

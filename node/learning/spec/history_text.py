@@ -27,6 +27,16 @@ def describe_rule(rule: Rule) -> str:
     return _RULES[rule.rule] if rule.span is None else f"{_RULES[rule.rule]}, {rule.span}"
 
 
+def describe_bounds(recipe: Recipe) -> str:
+    """Such as `0 <= count`. Empty if the forecasts are not clipped."""
+    history = recipe.history
+    if history is None or history.bounds is None:
+        return ""
+    low = "" if history.minimum is None else f"{history.minimum:.15g} <= "
+    high = "" if history.maximum is None else f" <= {history.maximum:.15g}"
+    return f"{low}{recipe.label_name}{high}"
+
+
 def history_definitions(recipe: Recipe) -> dict[str, str]:
     """Define each input of the model that is not simply a cell of the predicted row."""
     if recipe.history is None:
@@ -47,6 +57,8 @@ def history_definitions(recipe: Recipe) -> dict[str, str]:
             text += f", minus {anchor.name}"
         if feature.is_scaled_with(anchor):
             text += f", divided by {feature.source}_scale"
+        if feature.summary == "scale" and recipe.history.fallback:
+            text += " (or 0, to get the naive forecast)"
         texts[feature.name] = text
     scope = "" if recipe.group is None else f", for the same {recipe.group}"
     return {name: text + scope for name, text in texts.items()}
@@ -69,4 +81,5 @@ def series_settings(recipe: Recipe) -> dict[str, str]:
             settings["weights rows by that rule's past error"] = f"{recipe.label_name}_scale"
     elif recipe.anchor is not None:
         settings["forecasts the change from"] = recipe.anchor.name
+    settings["forecast bounds"] = describe_bounds(recipe)
     return {topic: str(value) for topic, value in settings.items() if value}

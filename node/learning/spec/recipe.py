@@ -7,12 +7,7 @@ rejected.
 import json
 from typing import Any, Final, Self
 
-from pydantic import (
-    Field,
-    ValidationInfo,
-    field_validator,
-    model_validator,
-)
+from pydantic import Field, ValidationInfo, field_validator, model_validator
 from pydantic_core import PydanticKnownError
 
 from node.base.limits import GROUP_IDS
@@ -66,7 +61,7 @@ class Recipe(StrictModel):
 
     added = (
         *("held_out", "start", "weight", "privacy", "label", "metric", "reproducible", "standardize_targets"),
-        *("evaluation", *SERIES_FIELDS),
+        *("evaluation", "fold_groups", *SERIES_FIELDS),
     )
 
     label: Text | Label | None = None
@@ -114,6 +109,8 @@ class Recipe(StrictModel):
     """
     group: Text | None = None
     """The column that says which machine, sensor or person a row belongs to. Needs protocol version 6."""
+    fold_groups: bool = False
+    """Whether ids in `group` match as categories do, ignoring case and spacing. The default from protocol version 8."""
     time: Text | None = None
     """The column of dates, or the counter, that orders a group's rows. Needs protocol version 6."""
     horizon: Span | None = None

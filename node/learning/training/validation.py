@@ -16,7 +16,7 @@ from node.base.buffers.views import Buffer
 from node.base.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX, Evaluation
 from node.base.ml.selection import LOSS, METRIC_NAME
 from node.base.sandbox.source import why_it_failed
-from node.learning.data.anchors import restored
+from node.learning.data.anchors import bounds_of, restored
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
 from node.learning.data.rows import Rows
@@ -107,7 +107,9 @@ def _labelled_outputs(
             count = max(1, ELEMENTS_MAX * len(indices) // batches.rows)
             scores, targets = _sample_elements(recipe, scores, targets, count, sampler)
         outputs = predictions_from(preprocessing, scores)
-        all_outputs.append(outputs if recipe.anchor is None else restored(preprocessing, rows.part(indices), outputs))
+        if recipe.anchor is not None or bounds_of(recipe):
+            outputs = restored(preprocessing, rows.part(indices), outputs)
+        all_outputs.append(outputs)
         # A table's own labels are exact, while its batches hold them standardized.
         is_table = labels is not None and not recipe.uses_load_data
         all_targets.append(labels[indices] if labels is not None and is_table else targets.cpu().double().numpy())

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from node.learning.data.advice import examples_of, rows_have
+from node.learning.data.advice import examples_of, rows_have, unknown_categories
 from node.learning.data.dates import date_part
 from node.learning.data.rows import MISSING, Rows
 from node.learning.spec.columns import Boolean, Categorical, Column
@@ -33,12 +33,10 @@ def notes_on_rare(recipe: Recipe, features: Sequence[Feature], rows: Rows) -> li
     for column in recipe.inputs:
         if isinstance(column, Categorical):
             known = [MISSING, *(rows.code_of(column, category) for category in categories[column.name])]
-            if unseen := np.count_nonzero(~np.isin(rows.codes[column.name], known)):
+            if unseen := int(np.count_nonzero(~np.isin(rows.codes[column.name], known))):
                 examples = examples_of(rows.counts_except(column, categories[column.name]), categories[column.name])
-                notes.append(
-                    f"column {column.name}: {rows_have(unseen)} a category that was absent or rare in training, "
-                    f"which counts as missing{examples}"
-                )
+                text = f"{rows_have(unseen)} a category that was absent or rare in training, which counts as missing"
+                notes.append(unknown_categories(column.name, unseen, rows.count, text + examples))
     return notes
 
 

@@ -193,5 +193,5 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "resources.offer": _offer,
     "audit.trail": _trail,
     "audit.export": _trail_file,
-    "model_cards.create": lambda request, _, job: files.card_file(request, job),
+    "model_cards.create": lambda request, _, job, accept=(): files.card_file(request, job, accept),
 }

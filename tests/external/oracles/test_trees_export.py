@@ -12,8 +12,9 @@ import xgboost
 
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
+from node.learning.evaluation.feature_table import feature_table, write_feature_table
 from node.learning.evaluation.predict import predict as predict_rows
-from node.learning.export.feature_table import exported_features, feature_table, write_feature_table
+from node.learning.export.feature_table import exported_features
 from node.learning.export.xgboost_json import write_xgboost
 from node.learning.spec.forest import feature_names
 from node.learning.spec.forest_codec import encode_forest

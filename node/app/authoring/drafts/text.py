@@ -58,6 +58,8 @@ def _split_lines(plan: SeriesPlan) -> str:
     """`group`, `time`, `horizon` and `held_out`, with the reasons for them."""
     declared = {"group": plan.declared.group, "time": plan.declared.time, "horizon": plan.declared.horizon}
     lines = [_series_line(key, value) for key, value in declared.items() if value is not None]
+    if plan.declared.group is not None:
+        lines.append(_series_line("fold_groups", True))
     held_out: object
     match plan.held_out:
         case Latest(latest=column):
@@ -79,6 +81,9 @@ def _history_lines(plan: SeriesPlan) -> str:
         lines.append(_series_line("every_step", plan.history.every_step))
     if plan.history.naive is not None:
         lines.append(_series_line("naive", plan.history.naive.model_dump()))
+        lines.append(_series_line("fallback", plan.history.fallback))
+    if plan.history.minimum is not None:
+        lines.append(_series_line("minimum", plan.history.minimum))
     for features in plan.history.features:
         lines += ["", "[[recipe.history.features]]", setting("columns", features.columns)]
         lines += [_series_line(key, value) for key, value in features if value and key != "columns"]

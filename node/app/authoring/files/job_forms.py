@@ -6,7 +6,7 @@ from typing import Any, ClassVar, Final
 
 from node.app.authoring.files import tree_job
 from node.app.authoring.files.about_table import AboutTable
-from node.app.authoring.files.forecast_job import why_no_steps
+from node.app.authoring.files.forecast_job import why_series_too_new
 from node.learning.script.environment import UNWRAPPED_SETTING, UNWRAPPED_SINCE
 from node.learning.spec.columns import CHECKBOX_SINCE, ZONE_SINCE, zones_of
 from node.learning.spec.families import TREES, Family, family_of
@@ -84,7 +84,7 @@ class JobForm:
                 f"`steps_per_round` needs protocol version {STEPS_SINCE}, but the network has {protocol}. Run "
                 "`lepton network upgrade`, or use `epochs`"
             )
-        return why_no_steps(recipe, protocol)
+        return why_series_too_new(recipe, protocol)
 
 
 class _TreeForm(JobForm):

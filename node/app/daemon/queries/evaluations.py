@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Final
 
 from node.base.messages import Message
 from node.base.ml.metrics import REPORTED_ROWS_MIN
@@ -19,6 +20,9 @@ from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
+
+MASKED_EXAMPLES_MIN: Final = 10
+"""Masks hide a member's score, but two evaluations that differ only by that member reveal it."""
 
 
 def with_evaluation(
@@ -54,15 +58,23 @@ def approval_notes(job: JobView, examples: int, policy: EgressPolicy) -> Iterato
         return
     if examples < policy.k_min:
         raise OperatorRefusal(f"egress.k_min is {policy.k_min}, but your score would rest on {examples} examples")
-    if examples >= REPORTED_ROWS_MIN:
+    minimum = _examples_min(job)
+    if examples >= minimum:
         yield Message.note("examples-scored", "your score rests on {count:,} examples", count=examples)
         return
     yield Message.finding(
         "few-examples-scored",
         "your score rests on fewer than {minimum} examples ({count}), so it is imprecise and says more about each",
-        minimum=REPORTED_ROWS_MIN,
+        minimum=minimum,
         count=examples,
     )
+
+
+def _examples_min(job: JobView) -> int:
+    """An evaluation is never private, so a stop may depend on the number of rows."""
+    if tuple(job.terms.participants) == (job.proposer,):
+        return 0  # The score stays at this member.
+    return MASKED_EXAMPLES_MIN if job.aggregation.secure else REPORTED_ROWS_MIN
 
 
 def _trainers(state: StateReader, job: JobView) -> list[str]:

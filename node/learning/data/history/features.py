@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 import numpy as np
 
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.learning.data.advice import rows_have
 from node.learning.data.arrays import Codes, Floats
@@ -22,6 +23,9 @@ from node.learning.spec.spans import Span, kind_of
 
 STEP_RATIO_MAX: Final = 1.5
 """If rows are usually this much closer or further apart than the step, the owner gets a note."""
+GAPS_MIN: Final = 20
+SINGLE_STEPS_SHARE_MIN: Final = 0.05
+"""If fewer of at least `GAPS_MIN` gaps are about one step, the log has another step."""
 NEAR_MISS_SHARE_MAX: Final = 0.1
 SCALED_MAX: Final = 30.0
 """Limit on a difference in a series' scale, which is tiny after a long run of equal values."""
@@ -190,29 +194,53 @@ def _notes(recipe: Recipe, step: Span, timeline: Timeline, series: Series, label
         advice = ""
         if recipe.privacy and timeline.is_dates:
             advice = "; a private job reads dates only as 2024-01-31 14:30, and only if they fit the column's `zone`"
-        yield (
-            f"{rows_have(len(unplaced))} no valid {_keys(recipe, 'or')}, and so no history, such as row "
-            f"{unplaced[0]}{advice}"
+        yield Message.finding(
+            "rows-without-history",
+            "{rows_have} no valid {keys}, and so no history, such as row {row}{advice}",
+            rows_have=rows_have(len(unplaced)),
+            keys=_keys(recipe, "or"),
+            row=unplaced[0],
+            advice=advice,
         )
     first, second = series.repeats(None if recipe.last_step is None else labels)
     if len(first):
         may_be_gap = recipe.last_step is not None and series.is_at_night(second).any()
-        exception = ", except at night, when they count as a gap" if may_be_gap else ""
-        yield (
-            f"{rows_have(len(first))} the same {_keys(recipe, 'and')} as another, such as rows "
-            f"{timeline.numbers[first[0]]} and {timeline.numbers[second[0]]}; lags use their mean{exception}. If they "
-            "belong to different series, the job's `group` must tell them apart"
+        yield Message.finding(
+            "times-repeated",
+            "{rows_have} the same {keys} as another, such as rows {first} and {second}; lags use their "
+            "mean{exception}. If they belong to different series, the job's `group` must tell them apart",
+            rows_have=rows_have(len(first)),
+            keys=_keys(recipe, "and"),
+            first=timeline.numbers[first[0]],
+            second=timeline.numbers[second[0]],
+            exception=", except at night, when they count as a gap" if may_be_gap else "",
         )
-    steps = series.usual_steps()
-    if steps is not None and not 1 / STEP_RATIO_MAX <= steps <= STEP_RATIO_MAX:
-        yield (
-            f"column {recipe.time}: rows are usually {steps:.3g} steps apart, where the job's step is {step}; check "
-            "the unit of time, or resample the rows"
+    yield from _spacing_notes(recipe, step, series, len(timeline.times))
+
+
+def _spacing_notes(recipe: Recipe, step: Span, series: Series, rows: int) -> Iterator[str]:
+    gaps = series.gaps()
+    usual = float(np.median(gaps)) if len(gaps) else 1.0
+    if not 1 / STEP_RATIO_MAX <= usual <= STEP_RATIO_MAX:
+        # A log that only lacks many rows, such as the days without a sale, still has some successive ones.
+        is_step = (gaps >= 1 / STEP_RATIO_MAX) & (gaps <= STEP_RATIO_MAX)
+        has_other_step = len(gaps) >= GAPS_MIN and is_step.mean() < SINGLE_STEPS_SHARE_MIN
+        yield Message.finding(
+            "step-differs" if has_other_step else "times-irregular",
+            "column {column}: rows are usually {steps:.3g} steps apart, where the job's step is {step}; check the unit "
+            "of time, or resample the rows",
+            column=recipe.time,
+            steps=usual,
+            step=step,
         )
-    elif recipe.horizon is not None and series.near_misses(recipe.horizon) > NEAR_MISS_SHARE_MAX * len(timeline.times):
-        yield (
-            f"column {recipe.time}: the times jitter, so a value is often just under {recipe.horizon} old, and the "
-            f"forecast must use the one before it. For better forecasts, round the times to the step of {step}"
+    elif recipe.horizon is not None and series.near_misses(recipe.horizon) > NEAR_MISS_SHARE_MAX * rows:
+        yield Message.finding(
+            "times-irregular",
+            "column {column}: the times jitter, so a value is often just under {horizon} old, and the forecast must "
+            "use the one before it. For better forecasts, round the times to the step of {step}",
+            column=recipe.time,
+            horizon=recipe.horizon,
+            step=step,
         )
 
 

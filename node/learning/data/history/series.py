@@ -94,10 +94,11 @@ class Series:
         later = np.flatnonzero(is_repeat if differing is None else is_repeat & self._disagrees(differing))
         return self._rows[later - 1], self._rows[later]
 
-    def usual_steps(self) -> float | None:
-        """Return the median number of steps between a group's successive times, if any group has two."""
+    def gaps(self) -> Floats:
+        """Return the number of steps between each two successive times of a group."""
         later = np.flatnonzero(self._is_new_time & (self._group_starts < np.arange(len(self._rows))))
-        return float(np.median(self._ticks[later] - self._ticks[later - 1])) / self._step if len(later) else None
+        steps: Floats = (self._ticks[later] - self._ticks[later - 1]) / self._step
+        return steps
 
     def near_misses(self, horizon: Span) -> int:
         """Count the rows that cannot use an earlier row because it is only just within the horizon."""

@@ -13,12 +13,13 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Floats, Indices, Mask
 from node.learning.data.history.features import with_history
 from node.learning.data.parsing import Matching, format_names, parse_rows
 from node.learning.data.rows import Rows, transformed
-from node.learning.data.table import all_labels, checked_batches, joined, open_columns, timeline_of
+from node.learning.data.table import all_labels, checked_batches, joined, open_columns, timeline_of, with_timeline
 from node.learning.data.timeline import Timeline
 from node.learning.evaluation.series.clock import Clock
 from node.learning.evaluation.series.periods import group_ends, times_of
@@ -27,6 +28,7 @@ from node.learning.spec.recipe import Recipe
 from node.learning.spec.spans import Span, length_of
 
 FUTURE_ROWS_MAX: Final = 5_000_000
+USUALLY_EMPTY_SHARE_MAX: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,16 +59,18 @@ def read_future(
     return with_history(recipe, future.rows, future.labels, "shortest"), future.selected
 
 
-def future_steps(recipe: Recipe, path: Path, read_as: Sequence[str]) -> pa.Table:
+def future_steps(
+    recipe: Recipe, path: Path, read_as: Sequence[str], categories: Mapping[str, Sequence[str]]
+) -> pa.Table:
     """The group and time of each future row of `read_future`."""
-    future, table = _read(recipe, path, read_as, None)
+    future, table = _read(recipe, path, read_as, categories)
     groups = [] if recipe.group is None else [table[recipe.group].take(future.origins)]
     times = Clock.of(recipe, read_as).cells(times_of(future.rows).part(future.selected))
     return pa.table([*groups, times], names=list(recipe.series_columns))
 
 
 def _read(
-    recipe: Recipe, path: Path, read_as: Sequence[str], categories: Mapping[str, Sequence[str]] | None
+    recipe: Recipe, path: Path, read_as: Sequence[str], categories: Mapping[str, Sequence[str]]
 ) -> tuple[_Future, pa.Table]:
     if recipe.horizon is None or recipe.history is None:
         raise LearnerError("--future needs a forecast, but this model has no horizon. Draft its job with --horizon.")
@@ -81,14 +85,17 @@ def _read(
     _, ends = group_ends(timeline, ~np.isnan(labels))
     if not len(ends):
         raise LearnerError(f"{path.name} has no {recipe.label_name} to forecast from. Add the log's latest rows.")
-    log = replace(parse_rows(recipe, recipe.columns, table, numbers, matching), timeline=timeline)
+    log = parse_rows(recipe, recipe.columns, table, numbers, matching)
+    log = with_timeline(recipe, log, timeline, matching, shows_ids=True)
     if known := [name for name in recipe.history.known if name not in recipe.series_columns]:
         future = _listed(recipe, log, labels, ends, horizon, known)
     else:
         future = _generated(recipe, log, labels, ends, horizon)
     notes = (*log.notes, *future.notes)
     if unlabelled := len(timeline.ids) - len(ends):
-        notes += (f"no forecast for {unlabelled:,} of {len(timeline.ids):,} groups, which have no labelled row",)
+        notes += (
+            _omitted(f"no forecast for {unlabelled:,} of {len(timeline.ids):,} groups, which have no labelled row"),
+        )
     rows = replace(future.rows, notes=notes, reading=opened.notes, read_as=tuple(read_as))
     return replace(future, rows=rows), table
 
@@ -107,14 +114,17 @@ def _listed(recipe: Recipe, log: Rows, labels: Floats, ends: Indices, horizon: _
         )
     notes = []
     if len(selected) < (expected := len(ends) * horizon.steps):
-        notes.append(
-            f"the log lists only {len(selected):,} of {expected:,} future steps; append the others to forecast them"
-        )
+        text = f"the log lists only {len(selected):,} of {expected:,} future steps; append the others to forecast them"
+        notes.append(_omitted(text))
     if is_beyond.any():
-        notes.append(f"left out the rows that are more than {recipe.horizon} after their group's last label")
+        notes.append(_omitted(f"left out the rows that are more than {recipe.horizon} after their group's last label"))
     for name in known:
-        if count := log.is_missing(name)[selected].sum():
-            notes.append(f"column {name} is empty in {count:,} of {len(selected):,} future steps; fill it in")
+        is_empty = log.is_missing(name)
+        # A column such as the name of a holiday is usually empty.
+        if is_empty[selected].any() and is_empty[~is_later].mean() <= USUALLY_EMPTY_SHARE_MAX:
+            template = "column {column} is empty in {count:,} of {total:,} future steps; fill it in"
+            count = is_empty[selected].sum()
+            notes.append(Message.finding("future-input-empty", template, column=name, count=count, total=len(selected)))
     return _Future(log, labels, selected, selected, tuple(notes))
 
 
@@ -135,8 +145,12 @@ def _generated(recipe: Recipe, log: Rows, labels: Floats, ends: Indices, horizon
     _set_times(recipe, rows, selected, later)
     notes = []
     if len(past) < log.count:
-        notes.append("left out the rows after their group's last label; to predict those, omit --future")
+        notes.append(_omitted("left out the rows after their group's last label; to predict those, omit --future"))
     return _Future(rows, np.concatenate([labels[past], np.full(count, np.nan)]), selected, origins, tuple(notes))
+
+
+def _omitted(description: str) -> str:
+    return Message.finding("future-steps-omitted", "{description}", description=description)
 
 
 def _set_times(recipe: Recipe, rows: Rows, selected: Indices, later: Timeline) -> None:

@@ -11,16 +11,23 @@ from typing import Final
 
 import numpy as np
 
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
-from node.learning.backends import backend_for
 from node.learning.backends.interface import Model
-from node.learning.data.anchors import scales_of
+from node.learning.data.anchors import clipped, scales_of
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.history.features import at_step, steps_of
-from node.learning.data.holdout import HOLDOUT_DIVISOR
 from node.learning.data.rows import Rows
 from node.learning.data.split import periods
 from node.learning.evaluation.reports import Coverage
+from node.learning.evaluation.series.fallback import (
+    excess_loss,
+    forecasts_of,
+    has_fallback,
+    latest_labelled,
+    measured_steps,
+    rule_forecasts,
+)
 from node.learning.evaluation.series.periods import times_of
 from node.learning.spec.columns import Numeric
 from node.learning.spec.recipe import Recipe
@@ -47,7 +54,7 @@ class Calibration:
         steps, scales = steps_of(recipe, rows), _settled_scales(recipe, rows)
         lower = forecasts + scales * np.interp(steps, self.steps, self.lower)
         upper = forecasts + scales * np.interp(steps, self.steps, self.upper)
-        return lower, upper
+        return clipped(recipe, lower), clipped(recipe, upper)
 
 
 def require_intervals(recipe: Recipe, level: float) -> None:
@@ -66,13 +73,14 @@ def require_intervals(recipe: Recipe, level: float) -> None:
 def calibrate_on_latest(model: Model, log: Rows, level: float, note: Callable[[str], None]) -> Calibration:
     """Calibrate on the latest fifth of a log's labelled rows, which a job holds out. Raises `LearnerError`."""
     assert log.label_history is not None, "a forecast reads the labels"
-    labelled = np.flatnonzero(~np.isnan(log.label_history))
-    latest = labelled[periods(times_of(log).times[labelled], HOLDOUT_DIVISOR) == 0]
-    calibration = _calibrate(model, log, latest, log.label_history[latest], level)
-    note(
-        f"the intervals assume errors like those in the latest {len(latest):,} labelled rows of this log. They are too "
-        "narrow if the series changes, or if the model was trained on these rows"
+    latest = latest_labelled(log)
+    falls_back = has_fallback(model[0].recipe)
+    calibration = _calibrate(model, log, latest, log.label_history[latest], level, falls_back=falls_back)
+    template = (
+        "the intervals assume errors like those in the latest {count:,} labelled rows of this log. They are too narrow "
+        "if the series changes, or if the model was trained on these rows"
     )
+    note(Message.finding("intervals-calibrated", template, count=len(latest)))
     return calibration
 
 
@@ -81,18 +89,19 @@ def calibrate_and_test(model: Model, rows: Rows, scored: Indices, level: float) 
     assert rows.labels is not None
     is_later = periods(times_of(rows).times[scored], 2) == 0
     earlier, later = scored[~is_later], rows.part(scored[is_later])
-    calibration = _calibrate(model, rows, earlier, rows.labels[earlier], level)
-    lower, upper = calibration.bounds(model[0].recipe, later, _forecasts(model, later))
+    calibration = _calibrate(model, rows, earlier, rows.labels[earlier], level, falls_back=False)
+    lower, upper = calibration.bounds(model[0].recipe, later, forecasts_of(model, later))
     tested = int(np.count_nonzero(~np.isnan(lower)))
     actual = rows.labels[scored[is_later]]
     covered = int(np.count_nonzero((lower <= actual) & (actual <= upper)))
     return calibration, Coverage(level, tested, covered / max(tested, 1))
 
 
-def _calibrate(model: Model, rows: Rows, chosen: Indices, actual: Floats, level: float) -> Calibration:
+def _calibrate(
+    model: Model, rows: Rows, chosen: Indices, actual: Floats, level: float, *, falls_back: bool
+) -> Calibration:
     recipe = model[0].recipe
-    assert recipe.last_step is not None, "`naive` needs `every_step`"
-    steps = sorted({*(1 << power for power in range(recipe.last_step.bit_length())), recipe.last_step})
+    steps = measured_steps(recipe)
     lower, upper = [], []
     for step in steps:
         part = at_step(recipe, rows, step).part(chosen)
@@ -105,7 +114,10 @@ def _calibrate(model: Model, rows: Rows, chosen: Indices, actual: Floats, level:
                 f"A {100 * level:g}% interval needs the errors of {needed:,} rows at each step, but there are "
                 f"{has_scale.sum():,} at step {step}. Pass a longer log, or choose a lower --interval."
             )
-        errors = np.sort((actual - _forecasts(model, part))[has_scale] / scales[has_scale])
+        forecasts = forecasts_of(model, part)
+        if falls_back and excess_loss(model, part, actual, forecasts) > 0:
+            forecasts = rule_forecasts(model, part)
+        errors = np.sort((actual - forecasts)[has_scale] / scales[has_scale])
         # Even after a period of errors of one sign, the interval contains the forecast.
         lower.append(min(float(errors[rank - 1]), 0.0))
         upper.append(max(float(errors[-rank]), 0.0))
@@ -115,7 +127,3 @@ def _calibrate(model: Model, rows: Rows, chosen: Indices, actual: Floats, level:
 def _settled_scales(recipe: Recipe, rows: Rows) -> Floats:
     assert rows.known_labels is not None, "the model forecasts every step"
     return np.where(rows.known_labels >= KNOWN_LABELS_MIN, scales_of(recipe, rows), np.nan)
-
-
-def _forecasts(model: Model, rows: Rows) -> Floats:
-    return np.asarray(backend_for(model[0].recipe).predict(model, rows, lambda _note: None), np.float64)

@@ -1,6 +1,7 @@
 """Selects the period of a log that is scored, and checks that enough history precedes it."""
 
 import math
+import statistics
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -54,7 +55,7 @@ def rows_since(recipe: Recipe, rows: Rows, since: str) -> Indices:
 
 
 def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str, *, shows_ids: bool) -> Iterator[str]:
-    """Say if the features of `selected` rows reach back beyond their group's first row. It is a warning if all do."""
+    """Say if the features of `selected` rows reach back beyond their group's first row."""
     if recipe.history is None:
         return
     step = recipe.history.step
@@ -73,29 +74,36 @@ def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str, *,
         return is_early, np.setdiff1d(used.groups, used.groups[~is_early])
 
     # A drift's long window stands for all earlier rows, and a young machine has few.
-    reach = _reach(recipe, step, min)
+    ages = _ages(recipe, step, min)
+    reach = max(ages)
     if reach:
         is_early, short = lack_history(reach)
         needs = f"the model's features look back {span_of(reach, kind_of(step))} in column {recipe.time}"
         if len(short):
+            # A new machine or product has a short series too. But if all are, the file is probably an extract.
+            is_extract = lack_history(statistics.median_low(ages))[0].all()
             yield Message.finding(
-                "log-too-short",
+                "log-too-short" if is_extract else "history-incomplete",
                 "the log is too short{where}: {needs}. Predictions may be poor; add earlier rows if there are any",
                 where=in_groups(recipe, used, short, shows_ids=shows_ids),
                 needs=needs,
             )
         elif is_early.any():
-            count = f"{is_early.sum():,} of {len(selected):,}"
-            yield f"the earliest {count} rows lack some history, because {needs}; {advice}"
+            template = "the earliest {count:,} of {total:,} rows lack some history, because {needs}; {advice}"
+            yield Message.finding(
+                "history-incomplete", template, count=is_early.sum(), total=len(selected), needs=needs, advice=advice
+            )
 
     # An extract looks like the whole log of a young machine, so only the user can tell them apart.
-    drift_reach = _reach(recipe, step, max)
+    drift_reach = max(_ages(recipe, step, max))
     if drift_reach > reach and len(young := lack_history(drift_reach)[1]):
         window = max((span for feature in recipe.derived for span in feature.spans), key=length_of)
-        yield (
-            f"the model compares recent values with their mean over {window}, "
-            f"but the log is shorter{in_groups(recipe, used, young, shows_ids=shows_ids)}. "
-            "If it is an extract, even the latest predictions may be wrong; pass the whole log"
+        yield Message.finding(
+            "log-may-be-extract",
+            "the model compares recent values with their mean over {window}, but the log is shorter{where}. If it is "
+            "an extract, even the latest predictions may be wrong; pass the whole log",
+            window=window,
+            where=in_groups(recipe, used, young, shows_ids=shows_ids),
         )
 
 
@@ -114,8 +122,8 @@ def in_groups(recipe: Recipe, timeline: Timeline, groups: Indices, *, shows_ids:
     return f"{count} ({', '.join(names)}{more})"
 
 
-def _reach(recipe: Recipe, step: Span, choose: Callable[[list[float]], float]) -> float:
-    """The age of the oldest row that an input reads. `choose` picks one of the two windows of a drift."""
+def _ages(recipe: Recipe, step: Span, choose: Callable[[list[float]], float]) -> list[float]:
+    """The age of the oldest row that each input reads. `choose` picks one of the two windows of a drift."""
     horizon = 0 if recipe.horizon is None else length_of(recipe.horizon)
     ages = [horizon if recipe.measured else 0]
     for feature in recipe.derived:
@@ -125,7 +133,7 @@ def _reach(recipe: Recipe, step: Span, choose: Callable[[list[float]], float]) -
             ages.append(length * max(1, math.ceil(delay / length)))
         else:
             ages.append(delay + length - (0 if feature.summary == "recent" else length_of(step)))
-    return max(ages)
+    return ages
 
 
 def _number(text: str) -> float:

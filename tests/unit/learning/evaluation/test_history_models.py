@@ -19,8 +19,8 @@ from node.learning.data.history.features import with_history
 from node.learning.data.ranges import outside_model
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
+from node.learning.evaluation.feature_table import feature_table
 from node.learning.evaluation.predict import judge, predict
-from node.learning.export.feature_table import feature_table
 from node.learning.export.xgboost_json import ATTRIBUTE
 from node.learning.spec.coefficients import equations_of
 from node.learning.spec.distribution import distribution_warnings

@@ -105,6 +105,8 @@ class Log:
     """The best rule on the training rows, for a forecast of a number."""
     repeats: int = 0
     """The number of rows that have the group, the time and the label of another."""
+    is_amount: bool = False
+    """Whether the label of a forecast looks like a count, or like another amount that cannot be negative."""
 
 
 def read_log(
@@ -117,7 +119,8 @@ def read_log(
     if options.group is None and options.time is None:
         return Log(detected=_detect(table, targets))
     try:
-        timeline = parse_timeline(table, numbers, options.group, options.time, is_dates=options.time in dates or None)
+        is_dates = options.time in dates or None
+        timeline = parse_timeline(table, numbers, options.group, options.time, is_dates=is_dates, folds=True)
     except LearnerError as error:
         raise JobDraftError(str(error)) from error
     groups = None if options.group is None else len(timeline.ids)
@@ -141,7 +144,15 @@ def read_log(
     _check_horizon(options.horizon, options.time, cadence)
     cycles = [span_of(count * length_of(cadence.step), kind_of(cadence.step)) for count in CYCLE_STEPS]
     naive = choose_naive(timeline, labels, cadence.step, options.horizon, cycles)
-    return replace(log, naive=naive, repeats=int(np.count_nonzero(gaps == 0)) - len(conflicts))
+    repeats = int(np.count_nonzero(gaps == 0)) - len(conflicts)
+    return replace(log, naive=naive, repeats=repeats, is_amount=_is_amount(labels[~np.isnan(labels)]))
+
+
+def _is_amount(labels: Floats) -> bool:
+    """Positive fractions alone are no evidence: they may be the temperatures of a summer."""
+    if (labels < 0).any():
+        return False
+    return bool((labels == 0).any() or (labels % 1 == 0).all())
 
 
 def _labels_of(table: Any, label: str) -> Floats:

@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from node.app.authoring.drafts.columns import Input, within_column_limit
+from node.app.authoring.drafts.columns import Input, with_range, within_column_limit
 from node.app.authoring.drafts.errors import JobDraftError
 from node.app.authoring.drafts.series.features import choose_features
 from node.app.authoring.drafts.series.log import MONTH_S, Cadence, Log, SeriesOptions
 from node.app.authoring.drafts.series.naive import parse_rule
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.learning.data.dates import DAY_S
 from node.learning.data.parsing import format_names
 from node.learning.data.structure import Structure
@@ -65,16 +66,17 @@ def plan_series(
     if log.cadence is None:
         return _without_history(plan, log.why_no_cadence)
     naive = _naive(log, label, is_private=is_private)
+    minimum = _minimum(log, label, is_private=is_private)
     if not is_private:
         if log.repeats:
             plan = _noted(plan, "some rows repeat the time and the label of another, so the history counts them once")
-        return _with_history(plan, label, log.cadence, log.varying, naive)
+        return _with_history(plan, label, log.cadence, log.varying, naive, minimum)
     if naive is None and options.horizon is not None and label.kind == "numeric":
         plan = _noted(plan, _PRIVATE_WITHOUT_RULE)
     # Apart from the step, the published features must not depend on the rows.
     plan = _noted(plan, f"the step, {log.cadence.step}, is published without noise, so it must be public knowledge")
     names = [column.name for column in inputs]
-    return _with_history(plan, label, Cadence(log.cadence.step, True, math.inf), names, naive)
+    return _with_history(plan, label, Cadence(log.cadence.step, True, math.inf), names, naive, minimum)
 
 
 def _naive(log: Log, label: Input, *, is_private: bool) -> Naive | None:
@@ -97,8 +99,23 @@ def _naive(log: Log, label: Input, *, is_private: bool) -> Naive | None:
     return naive
 
 
+def _minimum(log: Log, label: Input, *, is_private: bool) -> int | None:
+    """0 for a forecast of an amount. A private draft goes only by the range that it publishes anyway."""
+    if log.options.horizon is None or label.kind != "numeric":
+        return None
+    if is_private:
+        published = with_range(label).range
+        return 0 if published is not None and float(published[0]) == 0 else None
+    return 0 if log.is_amount else None
+
+
 def _noted(plan: SeriesPlan, *notes: str) -> SeriesPlan:
     return replace(plan, notes=(*plan.notes, *notes))
+
+
+def _detail(text: str) -> str:
+    """A note that only describes the draft, whose file has it as a comment."""
+    return Message.finding("history-drafted", "{description}", description=text)
 
 
 def _detected(structure: Structure, inputs: Sequence[Input], *, is_private: bool, unit: str | None) -> SeriesPlan:
@@ -118,8 +135,13 @@ def _detected(structure: Structure, inputs: Sequence[Input], *, is_private: bool
     if structure.group is not None:
         words = ["--group", structure.group, *words]
     notes = (
-        f"{structure.evidence}, so the job holds out {part}. If the rows are independent, set held_out = true",
-        f"for history features, draft again with {shlex.join(words)}. To forecast, also add --horizon",
+        Message.finding(
+            "log-split",
+            "{evidence}, so the job holds out {part}. If the rows are independent, set held_out = true",
+            evidence=structure.evidence,
+            part=part,
+        ),
+        _detail(f"for history features, draft again with {shlex.join(words)}. To forecast, also add --horizon"),
     )
     return SeriesPlan(tuple(inputs), held_out, notes)
 
@@ -165,7 +187,7 @@ def _without_history(plan: SeriesPlan, reason: str) -> SeriesPlan:
 
 
 def _with_history(
-    plan: SeriesPlan, label: Input, cadence: Cadence, varying: Sequence[str], naive: Naive | None
+    plan: SeriesPlan, label: Input, cadence: Cadence, varying: Sequence[str], naive: Naive | None, minimum: int | None
 ) -> SeriesPlan:
     options = plan.declared
     inputs = tuple(_time_input(one, cadence, plan) if one.name == options.time else one for one in plan.inputs)
@@ -182,26 +204,38 @@ def _with_history(
         return _without_history(plan, reason)
     known = tuple(name for name in taken if name in options.known and name != options.time)
     is_forecast = options.horizon is not None
-    history = History(step=cadence.step, known=known, features=tuple(features), every_step=is_forecast, naive=naive)
+    history = History(
+        step=cadence.step,
+        known=known,
+        features=tuple(features),
+        every_step=is_forecast,
+        naive=naive,
+        fallback=naive is not None,
+        minimum=minimum,
+    )
     if namesakes := taken.keys() & {feature.name for feature in history.derived(label.name)}:
         reason = "a history feature of this name replaces it"
         inputs = tuple(Input(one.name, why_not=reason) if one.name in namesakes else one for one in inputs)
-        return _with_history(replace(plan, inputs=inputs), label, cadence, varying, naive)
+        return _with_history(replace(plan, inputs=inputs), label, cadence, varying, naive, minimum)
     if options.horizon is not None and measured:
         plan = _noted(
             plan,
-            f"the forecast sees {format_names(measured)} only up to the time when it is made. If a column is known "
-            "in advance, such as a holiday, draft again with --known COLUMN",
+            _detail(
+                f"the forecast sees {format_names(measured)} only up to the time when it is made. If a column is known "
+                "in advance, such as a holiday, draft again with --known COLUMN"
+            ),
         )
-    plan = _noted(replace(plan, history=history), _summary(history, label, sources))
+    plan = _noted(replace(plan, history=history), _detail(_summary(history, label, sources)))
     if naive is not None:
-        plan = _noted(plan, f"the model corrects a naive forecast: the {describe_rule(naive)}")
+        plan = _noted(plan, _detail(f"the model corrects a naive forecast: the {describe_rule(naive)}"))
     if options.horizon is None:
         return plan
     return _noted(
         plan,
-        f"the forecast uses earlier values of {label.name}. If they are known only later, like a remaining life or "
-        '"fails within 30 days", they reveal the future and inflate the score. Then draft again without --horizon',
+        _detail(
+            f"the forecast uses earlier values of {label.name}. If they are known only later, like a remaining life or "
+            '"fails within 30 days", they reveal the future and inflate the score. Then draft again without --horizon'
+        ),
     )
 
 

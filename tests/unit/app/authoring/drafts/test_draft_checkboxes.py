@@ -25,8 +25,8 @@ from node.cli.main import lepton
 from node.learning.backends import export_model
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
+from node.learning.evaluation.feature_table import feature_table
 from node.learning.evaluation.predict import predict
-from node.learning.export.feature_table import feature_table
 from node.learning.spec.families import TABULAR, TREES, Feature
 from node.learning.spec.job import JobSpec
 from node.tables import Converter, file_source, open_rows, open_writer, parse_read_as, read_conversions

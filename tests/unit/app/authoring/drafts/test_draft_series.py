@@ -11,7 +11,7 @@ from pyarrow import csv
 
 from node.app.authoring.drafts.job import JobDraftError, draft_from_rows, draft_from_schema
 from node.app.authoring.drafts.series import SeriesOptions
-from node.app.authoring.files.forecast_job import without_steps
+from node.app.authoring.files.forecast_job import series_for_protocol
 from node.app.authoring.files.job_forms import form_of
 from node.app.authoring.files.jobfile import JobFile, read_job_file, terms_from_file
 from node.app.tasks.taskfile import prepare, read_task_file
@@ -289,7 +289,7 @@ def test_network_before_protocol_7_gets_a_forecast_at_the_horizon(draft):
     recipe, _ = draft(log(HOURS, 2), **FORECAST | {"horizon": "36h"})
     form, fields = form_of(recipe.family), recipe.model_dump(mode="json")
 
-    older, (note,) = without_steps(fields, 6, is_private=False)
+    older, (note,) = series_for_protocol(fields, 6, is_private=False)
 
     assert "`every_step` needs protocol version 7" in form.why_too_new(recipe, 6)
     assert not form.why_too_new(JobSpec.from_json(older).recipe, 6)
@@ -297,7 +297,42 @@ def test_network_before_protocol_7_gets_a_forecast_at_the_horizon(draft):
     assert older["history"]["features"][0].keys() == {"columns", "last", "lags", "mean"}
     assert older["history"]["features"][0]["lags"] == ["37h", "38h", "2d", "60h", "3d", "7d", "204h", "14d"]
     assert "lepton network upgrade" in note
-    assert without_steps(fields, 7, is_private=False) == (fields, ())
+    assert series_for_protocol(fields, 8, is_private=False) == (fields, ())
+
+
+def test_network_before_protocol_8_gets_no_newer_settings(draft):
+    recipe, _ = draft(log(HOURS, 2), **FORECAST)
+    form, fields = form_of(recipe.family), recipe.model_dump(mode="json")
+    fields["history"]["minimum"] = 0
+
+    older, (note,) = series_for_protocol(fields, 7, is_private=False)
+
+    assert "needs protocol version 8" in form.why_too_new(recipe, 7)
+    assert not form.why_too_new(JobSpec.from_json(older).recipe, 7)
+    assert older["history"].keys() == {"step", "features", "every_step", "naive"}
+    assert "lepton network upgrade" in note
+
+
+def test_protocol_8_folds_groups_and_falls_back_unless_the_file_says_otherwise():
+    written = {"group": "g", "history": {"naive": {"rule": "last"}}}
+    declined = {"group": "g", "fold_groups": False, "history": {"naive": {"rule": "last"}, "fallback": False}}
+
+    proposed, _ = series_for_protocol(written, 8, is_private=False)
+
+    assert (proposed["fold_groups"], proposed["history"]["fallback"]) == (True, True)
+    assert series_for_protocol(declined, 8, is_private=False) == (declined, ())
+
+
+@pytest.mark.parametrize(
+    ("values", "minimum"), [([3, 5, 8], 0), ([0, 0.5, 2.5], 0), ([12.5, 20.5, 17], None), ([-1, 5, 8], None)]
+)
+def test_forecast_of_an_amount_has_the_minimum_0(draft, values, minimum):
+    columns = log(HOURS[:300], 2)
+    columns["y"] = np.resize(values, 600) * (1 + np.arange(600) % 17)
+
+    recipe, _ = draft(columns, **FORECAST)
+
+    assert recipe.history.minimum == minimum
 
 
 @pytest.mark.tier("release")
