@@ -18,11 +18,12 @@ def mask_findings(job: JobView) -> tuple[str, ...]:
     if not JobSpec.of(job).is_training:
         return ()
     if job.aggregation.is_robust:
-        template = (
+        finding = Message.finding(
+            "robust-rule-unmasked",
             "this job's robust rule must compare the updates, so they are not masked, and the other participants see "
-            "parts of yours"
+            "parts of yours",
         )
-        return (Message.finding("robust-rule-unmasked", template),)
+        return (finding,)
     finding = Message.finding(
         "updates-unmasked",
         "this job has {count} participants but no secure aggregation, so the others would see parts of your updates, "

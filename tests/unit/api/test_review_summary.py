@@ -56,11 +56,13 @@ def test_an_ordinary_review_is_short_and_has_no_warning(review_of, work):
 def test_a_rotated_job_says_that_unchanged_values_get_noise():
     job = JOB | {"aggregation": JOB["aggregation"] | {"bits": 12}, "rotates": True}
 
-    (warning,) = job_review(job, DATA).warnings
+    review = job_review(job, DATA)
 
-    assert "With 12-bit updates" in warning
-    assert "pruned weights and padding rows may not stay exactly zero" in warning
-    assert "is discarded" in warning
+    text = dict(review.details)["Secure aggregation"]
+    assert review.warnings == ()
+    assert "With 12-bit updates" in text
+    assert "pruned weights and padding rows may not stay exactly zero" in text
+    assert "is discarded" in text
 
 
 def test_a_secure_job_says_what_16_bits_disclose():
@@ -143,7 +145,7 @@ def test_a_job_keeps_its_protections_in_both_languages_and_warns_of_invalid_ones
 
     review = job_review(job)
 
-    assert review.warnings == (PRIVACY_INVALID,)
+    assert review.warnings == (f"WARNING: {PRIVACY_INVALID}",)
     for line in describe(job):
         assert line.text() in dict(review.details).values()
         assert line.text(chinese) in [chinese.message(text) for _, text in review.details]

@@ -38,8 +38,12 @@ def check(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("settings", "present", "absent"),
     [
-        ("", ["not masked", "require_secure blocks", "any epsilon_max", "only jobs with [privacy]"], ["KiB"]),
-        ('[aggregation]\nsecure = "auto"', ["if the job has 4 or more", "fewer than 4 participants"], ["not masked"]),
+        (
+            "[aggregation]\nsecure = false",
+            ["not masked", "require_secure blocks", "any epsilon_max", "only jobs with [privacy]"],
+            ["KiB"],
+        ),
+        ("", ["if the job has 3 or more", "fewer than 3 participants"], ["not masked"]),
         (
             "minimum = 3\n[aggregation]\nsecure = true\n[privacy]\nepsilon = 4",
             ["only sums can be read", "epsilon_max below 4", "contributors_min above 3", "room for a job with ε = 4"],
@@ -51,6 +55,13 @@ def test_it_reports_masking_and_the_policies_that_block_the_job(check, settings,
     output = check(settings).stdout
 
     assert [text for text in present + absent if text in output] == present, output
+
+
+def test_it_stops_at_updates_that_a_secure_job_would_clip(check):
+    result = check("[aggregation]\nmax_update = 0.001")
+
+    assert result.exit_code == 1
+    assert "--accept max-update-too-low" in str(result.exception)
 
 
 def test_it_rejects_a_secure_job_with_a_minimum_of_two(check):

@@ -29,19 +29,31 @@ def write_rows(folder, count):
 
 
 @pytest.mark.tier("ci")
+def test_a_private_draft_from_rows_is_written_only_once_that_is_accepted(run, tmp_path):
+    write_rows(tmp_path, 200)
+
+    stopped = run("job new rows.csv --label ill --epsilon 4")
+
+    assert "--accept ranges-from-rows" in str(stopped.exception)
+    assert not (tmp_path / "job.toml").exists()
+    assert run("job new rows.csv --label ill --epsilon 4 --accept ranges-from-rows").exit_code == 0
+    assert "range = [" in (tmp_path / "job.toml").read_text()
+
+
+@pytest.mark.tier("ci")
 @pytest.mark.parametrize(
     ("rows", "options", "is_suggested"),
     [
         (TREES_ROWS_MIN + 1, "", True),
         (TREES_ROWS_MIN, "", False),
-        (TREES_ROWS_MIN + 1, "--epsilon 4", False),
+        (TREES_ROWS_MIN + 1, "--epsilon 4 --accept ranges-from-rows", False),
         (TREES_ROWS_MIN + 1, "--model trees", False),
     ],
 )
 def test_trees_are_suggested_for_a_large_table_where_they_apply(run, tmp_path, rows, options, is_suggested):
     write_rows(tmp_path, rows)
 
-    result = run(f"job new rows.csv --label ill {options}")
+    result = run(f"job new rows.csv --label ill --verbose {options}")
 
     assert result.exit_code == 0
     assert ("add --model trees. Their histograms reveal more" in " ".join(result.output.split())) == is_suggested

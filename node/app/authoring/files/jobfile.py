@@ -313,7 +313,8 @@ class JobFile(StrictModel):
         if self.minimum is not None:
             return self.minimum
         minimum = tables.default_minimum(aggregation, count)
-        if aggregation.secure and self.aggregation.secure == "auto" and self.start_with is not None:
+        is_default = "secure" not in self.aggregation.model_fields_set
+        if aggregation.secure and is_default and self.start_with is not None:
             # Masks that nobody asked for must not rule out an early start.
             return min(minimum, self.start_with)
         return minimum

@@ -182,4 +182,4 @@ def test_continuing_trees_with_too_few_participants_for_masks_warns(data):
 
     terms_after(model, 13, data, warn=warnings.append, participants=["east", "west"], minimum=3)
 
-    assert warnings == ["The new job's histograms are not masked, because that needs 3 participants."]
+    assert warnings == ["WARNING: The new job's histograms are not masked, because that needs 3 participants."]

@@ -35,7 +35,7 @@ def test_the_jobs_own_metric_comes_first():
         proposal(["acuracy"])
 
 
-@pytest.mark.parametrize(("count", "protocol", "cause"), [(3, 5, "not secure"), (4, 4, "lepton network upgrade")])
+@pytest.mark.parametrize(("count", "protocol", "cause"), [(2, 5, "not secure"), (4, 4, "lepton network upgrade")])
 def test_pooling_falls_back_with_a_note(count, protocol, cause):
     pooled = proposal(["auc"], count, protocol)
 

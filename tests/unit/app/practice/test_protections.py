@@ -30,8 +30,8 @@ def own_scenario(folder, **tables):
     ("options", "secure", "rule"),
     [
         ({}, True, Rule.FEDAVG),
-        ({"count": 3}, False, Rule.FEDAVG),
-        ({"count": 3, "secure": True}, True, Rule.FEDAVG),
+        ({"count": 2}, False, Rule.FEDAVG),
+        ({"count": 3}, True, Rule.FEDAVG),
         ({"secure": False}, False, Rule.FEDAVG),
         ({"rule": "trimmed_mean"}, False, Rule.TRIMMED_MEAN),
         ({"epsilon": 4.0}, True, Rule.FEDAVG),

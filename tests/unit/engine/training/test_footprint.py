@@ -83,7 +83,9 @@ async def test_an_approver_sees_the_disk_space_and_traffic(world, tmp_path, monk
     approvals = Approvals("m1", Folder(tmp_path), world.bench.state, None, None, None, None)
 
     # Seven models and the start file take 32 GB, two updates 6 GB, and the spools 17 GB.
-    assert approvals.notes(world.job) == (
+    *notes, masks = approvals.notes(world.job)
+    assert masks.code == "updates-unmasked"
+    assert tuple(notes) == (
         "This job needs about 55 GB of disk space here. Its traffic in each direction is about 6 GB per round, or "
         "180 GB for all rounds.",
         f"Before the first round, {world.job.proposer} also sends each other participant the initial model, which "

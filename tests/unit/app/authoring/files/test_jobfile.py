@@ -106,10 +106,8 @@ def test_toml_without_batch_rows_takes_all_rows_at_once(tmp_path):
 
 
 def test_an_unknown_field_in_toml_is_named_with_the_closest_one(tmp_path):
-    _, (warning,) = from_toml(tmp_path, top="deadline = 9")
-
-    assert "ignoring unknown field `deadline`" in warning
-    assert "`deadline_ms`" in warning
+    with pytest.raises(JobFileError, match=r"unknown field `deadline` .*`deadline_ms`"):
+        from_toml(tmp_path, top="deadline = 9")
 
 
 def test_a_day_in_toml_is_refused_with_what_to_do(tmp_path):
@@ -117,12 +115,9 @@ def test_a_day_in_toml_is_refused_with_what_to_do(tmp_path):
         from_toml(tmp_path, column="missing = [1900-01-01]")
 
 
-def test_a_field_that_has_no_effect_is_named_with_the_closest_one(tmp_path):
-    _, warnings = proposed(tmp_path, {"deadline": 60_000, "members": {"ada": "ada.csv"}})
-
-    (warning,) = warnings
-    assert "ignoring unknown field `deadline`" in warning
-    assert "`deadline_ms`" in warning
+def test_an_unknown_field_in_json_is_named_with_the_closest_one(tmp_path):
+    with pytest.raises(JobFileError, match=r"unknown field `deadline` \(did you mean `deadline_ms`\?\)$"):
+        proposed(tmp_path, {"deadline": 60_000, "members": {"ada": "ada.csv"}})
 
 
 @pytest.mark.parametrize(
@@ -210,9 +205,8 @@ def test_patience_without_validation_rows_gives_a_warning(tmp_path):
 
 @pytest.mark.parametrize(("name", "table"), [("held_out", "recipe"), ("epochs", "recipe.training")])
 def test_a_misplaced_field_is_reported_with_its_table(tmp_path, name, table):
-    _, (warning,) = proposed(tmp_path, {name: 1})
-
-    assert warning.endswith(f"`{name}`; it belongs in [{table}]")
+    with pytest.raises(JobFileError, match=rf"`{name}` \(it belongs in \[{table}\]\)$"):
+        proposed(tmp_path, {name: 1})
 
 
 def test_a_missing_field_is_named(tmp_path):

@@ -35,6 +35,7 @@ range = [0, 120]
 {tables}
 """
 AUTO = '[aggregation]\nsecure = "auto"\n'
+PLAIN = "[aggregation]\nsecure = false\n"
 SECURE = "[aggregation]\nsecure = true\n"
 ROBUST = '[aggregation]\nrule = "trimmed_mean"\n'
 PRIVATE = "[privacy]\nepsilon = 4\n"
@@ -81,15 +82,15 @@ def test_weighting_sets_the_shares(propose, line, shares):
     assert [weight / sum(weights) for weight in weights] == pytest.approx(shares, abs=0.003)
 
 
-def test_a_job_without_the_tables_has_no_protections(propose):
-    proposal = propose(count=7)
+def test_a_job_without_masks_needs_half_of_its_participants_and_any_protocol(propose):
+    proposal = propose(PLAIN, count=7)
 
-    assert (proposal.aggregation, proposal.terms.minimum, proposal.notes) == (Aggregation(), 3, ())
+    assert (proposal.aggregation, proposal.terms.minimum) == (Aggregation(), 3)
     assert proposal.call(1)[0] == "propose-with-leaves"
 
 
 @pytest.mark.parametrize(
-    ("tables", "bits"), [("", 24), (ROBUST, 24), (PRIVATE, 24), (SECURE, 32), (AUTO + "bits = 8", 8)]
+    ("tables", "bits"), [(PLAIN, 24), (ROBUST, 24), (PLAIN + PRIVATE, 24), (SECURE, 32), (AUTO + "bits = 8", 8)]
 )
 def test_updates_are_as_narrow_as_their_precision_allows(propose, tables, bits):
     assert on_ledger(propose(tables)).aggregation.bits == bits
@@ -113,7 +114,7 @@ def test_16_bits_keep_secure_aggregation_and_need_protocol_version_4(propose, ta
         (AUTO, 17, 7, 2_500_001, 16),
         (AUTO, 4, 7, 2_500_000, 32),
         (AUTO, 4, 6, 2_500_001, 32),
-        (AUTO, 3, 7, 2_500_001, 32),
+        (AUTO, 2, 7, 2_500_001, 32),
         (AUTO + "bits = 32", 4, 7, 2_500_001, 32),
         (AUTO + "bits = 16", 4, 7, 100, 16),
         (AUTO + PRIVATE, 4, 7, 2_500_001, 32),
@@ -142,32 +143,42 @@ def test_tasks_that_train_without_noise_reject_a_private_job(propose, tmp_path):
         job_in({"files": {"job.toml": str(tmp_path / "job.toml")}})
 
 
-@pytest.mark.parametrize(("count", "minimum"), [(4, 3), (7, 5)])
-def test_auto_is_secure_from_four_participants(propose, count, minimum):
-    proposal = propose(AUTO, count=count)
+@pytest.mark.parametrize("tables", ["", AUTO, "[aggregation]\nweighting = 'rows'"])
+@pytest.mark.parametrize(("count", "minimum"), [(3, 3), (4, 3), (7, 5)])
+def test_a_job_is_secure_from_three_participants(propose, tables, count, minimum):
+    proposal = propose(tables, count=count)
 
     assert on_ledger(proposal).aggregation == Aggregation(secure=True, max_update_billionths=4 * 10**9)
     assert proposal.terms.minimum == minimum
-    assert "is on" in proposal.notes[0]
+    assert proposal.notes == ()
+
+
+@pytest.mark.parametrize(
+    ("tables", "options"),
+    [("", {"count": 2}), (AUTO, {"count": 9, "participants": ["ada", "bob"]}), (AUTO + 'rule = "median"', {})],
+)
+def test_two_participants_or_a_robust_rule_leave_a_job_without_masks(propose, tables, options):
+    proposal = propose(tables, **options)
+
+    assert (proposal.aggregation.secure, proposal.notes) == (False, ())
 
 
 @pytest.mark.parametrize(
     ("tables", "options", "reason"),
     [
-        (AUTO, {"count": 3}, "the job has 3"),
-        (AUTO, {"count": 9, "participants": ["ada", "bob"]}, "the job has 2"),
-        (AUTO, {"minimum": 2}, "minimum of 3"),
-        (AUTO, {"top": "minimum = 2"}, "minimum of 3"),
-        (AUTO + 'rule = "median"', {}, 'rule = "median"'),
+        (PLAIN, {}, "secure = false"),
+        (AUTO, {"minimum": 2}, "minimum = 2"),
+        ("", {"top": "minimum = 2"}, "minimum = 2"),
+        (AUTO, {"top": "start_with = 2"}, "start_with = 2"),
         (AUTO + "bits = 8", {}, "bits = 8"),
         (AUTO + "max_update = 1", {"protocol": 1}, "lepton network upgrade"),
     ],
 )
-def test_auto_says_why_it_is_off(propose, tables, options, reason):
+def test_a_proposal_says_what_rules_out_its_masks(propose, tables, options, reason):
     proposal = propose(tables, **options)
 
     assert not proposal.aggregation.secure
-    assert "is off" in proposal.notes[0]
+    assert "not masked" in proposal.notes[0]
     assert reason in proposal.notes[0]
     proposal.call(options.get("protocol", 2))
 
@@ -217,13 +228,13 @@ def test_an_old_network_is_told_to_upgrade(propose, tables):
         (ROBUST, {"count": 7, "minimum": 4}, "minimum of at least 5"),
         (ROBUST + "max_byzantine = 0", {}, "max_byzantine"),
         ("[aggregation]\nmax_byzantine = 1", {}, "needs rule"),
-        ("[aggregation]\nmax_update = 1", {}, "only to secure and private jobs"),
+        (PLAIN + "max_update = 1", {}, "only to secure and private jobs"),
         ('[aggregation]\nsecure = "true"', {}, "must be true, false or"),
         ("[aggregation]\nsecure = 1", {}, "must be true, false or"),
         ("[aggregation]\nsecrue = true", {}, "no setting `secrue`"),
         ('[aggregation]\nrule = "krum"', {}, "trimmed_mean"),
         ("[aggregation]\nbits = 10", {}, "must be 8, 12 or 16, or 32"),
-        ("[aggregation]\nbits = 12", {}, "needs secure aggregation"),
+        (PLAIN + "bits = 12", {}, "needs secure aggregation"),
         ("[aggregation]\nmomentum = 1", {}, "momentum"),
         ('[aggregation]\nserver_optimizer = "FedAdam"', {}, "must be one of adagrad, adam, sgd, yogi, not 'FedAdam'"),
         ('[aggregation]\nserver_optimizer = "adam"\nmomentum = 0.9', {}, "no `momentum`; its settings are .* beta_1"),
@@ -281,12 +292,14 @@ def test_a_setting_appended_to_the_last_column_is_an_error(propose):
         propose("epsilon = 4")
 
 
-def test_other_unknown_fields_remain_warnings(propose):
-    warnings = []
+def test_other_unknown_fields_are_errors_too(propose):
+    with pytest.raises(JobFileError, match=r"unknown field `data` .*, `partcipants` \(did you mean `participants`"):
+        propose('[members]\ndelta = "delta.csv"', top='partcipants = ["ada"]\ndata = "x"')
 
-    propose('[members]\ndelta = "delta.csv"', top='source = "registry"\ndata = "x"\nrole = 1', warn=warnings.append)
 
-    assert len(warnings) == 3
+def test_a_setting_appended_to_the_members_is_an_error(propose):
+    with pytest.raises(JobFileError, match=r"move it above \[members\]"):
+        propose('[members]\nada = "ada.csv"\nparticipants = ["ada"]')
 
 
 def test_json_cannot_override_a_protection_by_repeating_it(tmp_path):
@@ -340,10 +353,18 @@ def test_a_check_rejects_a_recipe_that_is_too_large_for_the_ledger(tmp_path):
         check_proposal(tmp_path / "job.toml")
 
 
+def test_masks_by_default_leave_room_for_an_early_start(propose):
+    proposal = propose(top="start_with = 3", count=7)
+
+    assert (proposal.aggregation.secure, proposal.terms.minimum) == (True, 3)
+
+
 def test_start_with_never_lowers_a_protection(propose):
     assert propose(SECURE, top="start_with = 3").call(2)[0] == "propose-with-early-start"
     with pytest.raises(JobFileError, match="below the job's minimum of 3"):
-        propose('[aggregation]\nsecure = "auto"\n', top="start_with = 2")
+        propose(SECURE, top="start_with = 2")
+    with pytest.raises(JobFileError, match="below the job's minimum of 5"):
+        propose(AUTO, top="start_with = 3", count=7)
     with pytest.raises(JobFileError, match="needs at least 4 participants"):
         propose(ROBUST, start_with=3)
     with pytest.raises(JobFileError, match="lepton network upgrade"):

@@ -134,11 +134,8 @@ def test_check_accepts_settings_that_suit_some_network(fields):
 
 
 def test_a_misplaced_tree_setting_is_pointed_to_the_model_table():
-    warnings = []
-
-    proposal(job(learning_rate=0.3), warn=warnings.append)
-
-    assert warnings == ["job.toml: ignoring unknown field `learning_rate`; it belongs in [recipe.model]"]
+    with pytest.raises(JobFileError, match=r"unknown field `learning_rate` \(it belongs in \[recipe.model\]\)"):
+        proposal(job(learning_rate=0.3))
 
 
 def test_a_tree_recipe_is_encoded_without_training_and_clip():
