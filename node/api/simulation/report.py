@@ -75,7 +75,7 @@ class Report:
         if names and view.is_pooled:
             say(f"Pooled as total numerator / total denominator, instead of as a mean: {names}.")
         elif names:
-            self.note(
+            self._selection(
                 f"This job does not pool {names}: each site divides its own parts, so one without positive cases can "
                 "lower the mean. Pooling needs pooled_metrics, aggregation.secure=true and three sites."
             )

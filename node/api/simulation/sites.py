@@ -31,6 +31,7 @@ from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.privacy import GRADIENTS_CLIPPED_CODE, WEIGHTS_CLIPPED_CODE
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE
 from node.learning.spec.trained_statistics import trained_statistics
+from node.learning.spec.variables import SIMULATION_VARIABLE
 from node.learning.worker import messages
 from node.learning.worker.launch import BACKEND_VARIABLE
 from node.learning.worker.learner import ProcessLearner
@@ -40,8 +41,9 @@ T = TypeVar("T")
 
 
 def site_environment(job: Job) -> dict[str, str]:
-    """The variables that a daemon sets for the job's worker."""
+    """The variables of the job's worker, most of them as a daemon sets them."""
     return {
+        SIMULATION_VARIABLE: "1",
         BACKEND_VARIABLE: job.spec.family.backend,
         DEVICE_VARIABLE: job.request.device,
         THREADS_VARIABLE: str(job.request.threads),

@@ -94,6 +94,12 @@ DECLARED: Final = (
         "Lower the learning rate.",
     ),
     Declaration(
+        "own-checkpoint-scored",
+        Outcome.INFORMS,
+        "After the job, a Lightning script tests a checkpoint of this member instead of the global model. The job's "
+        "result is unaffected. Pass `ckpt_path=None`.",
+    ),
+    Declaration(
         "parameter-from-sum",
         Outcome.STOPS,
         "A parameter's initial value depends on `lepton.sum`, but the job starts from the drafter's value. Keep that "

@@ -154,9 +154,11 @@ def simulate(
     if is_brief:
         print_text(result.stopped_because)
         print_notes([note for note in result.notes if not is_warning(note)])
-    with redirect_stdout(sys.stderr):
-        for warning in result.warnings:
-            print_text(f"warning: {warning}")
+    if quiet or is_brief:
+        # Otherwise, the simulation has printed them as they arose.
+        with redirect_stdout(sys.stderr):
+            for warning in result.warnings:
+                print_text(f"warning: {warning}")
     if failure is not None:
         raise failure
 

@@ -1,10 +1,12 @@
 """What a script can ask about its job before its loop begins. This module must not import torch."""
 
 import os
+import sys
 from typing import Any, Final, TypeVar, overload
 
+from node.base.messages import is_detail
 from node.base.ml.ports import LearnerError
-from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE
+from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE, SIMULATION_VARIABLE
 
 DATA_VARIABLE: Final = "LEPTON_SCRIPT_DATA"
 """The approved data's path. It is set only for a script that Lepton runs."""
@@ -29,6 +31,12 @@ class ScriptError(LearnerError):
 def in_job() -> bool:
     """Whether Lepton runs this script: in a job, or to draft, check or approve one."""
     return DATA_VARIABLE in os.environ
+
+
+def log_finding(finding: str) -> None:
+    """Write a round's finding to the job's log, unless it is a detail, or a simulation reports it itself."""
+    if not is_detail(finding) and SIMULATION_VARIABLE not in os.environ:
+        print(f"lepton: {finding}", file=sys.stderr, flush=True)
 
 
 def is_evaluation() -> bool:

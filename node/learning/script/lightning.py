@@ -12,6 +12,7 @@ from typing import Any, Final
 import torch
 from torch.utils.data import DistributedSampler
 
+from node.base.messages import Message
 from node.learning.script.batching import RoundBatches, batches, checked_steps
 from node.learning.script.ending import EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, total_rounds
@@ -122,10 +123,11 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
 
     def on_test_start(self, trainer: Any, pl_module: Any) -> None:
         if self._final and _differs(_trained(pl_module), self._final):
-            note(
-                f"warning: `trainer.{trainer.state.fn.value}` uses this member's own model, not the global one. "
-                "Checkpoints from `fit` are saved before averaging; for the global model, pass `ckpt_path=None`."
+            template = (
+                "`trainer.{stage}` uses this member's own model, not the global one. Checkpoints from `fit` are saved "
+                "before averaging; for the global model, pass `ckpt_path=None`."
             )
+            note(Message.finding("own-checkpoint-scored", template, stage=trainer.state.fn.value))
 
     on_validation_start = on_predict_start = on_test_start
 

@@ -17,7 +17,7 @@ from torch.utils.data import IterableDataset
 
 from node.base.messages import Message, is_warning, without_label
 from node.learning.program.loader import format_names
-from node.learning.script.environment import ScriptError, in_job, is_evaluation
+from node.learning.script.environment import ScriptError, in_job, is_evaluation, log_finding
 from node.learning.script.plan import calls
 from node.learning.script.private_training import LossFunction, PrivateTrainer
 from node.learning.script.process_group import federated_module, has_process_group
@@ -203,7 +203,7 @@ class PrivateLoop:
         tensors = {name: value.to("cpu", torch.float32) for name, value in (current.base | current.trained).items()}
         state = safetensors.torch.save({name: value.contiguous() for name, value in tensors.items()})
         for warning in warnings:
-            print(f"lepton: {warning}", file=sys.stderr, flush=True)
+            log_finding(warning)
         # This one is not printed, because an experiment tracker may record the script's output.
         warnings.append(current.report.clipping)
         reply = {"kind": "done", "loss": current.report.loss, "warnings": warnings, "batchnorm_progress": {}}

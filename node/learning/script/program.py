@@ -22,7 +22,7 @@ from node.learning.program.errors import NoPredictionsError
 from node.learning.program.loader import format_names
 from node.learning.program.seeding import is_seeded_secretly
 from node.learning.script import torchrun
-from node.learning.script.environment import WRAPPED_VARIABLE, ScriptError
+from node.learning.script.environment import WRAPPED_VARIABLE, ScriptError, log_finding
 from node.learning.script.initial import initial_tensors
 from node.learning.script.layout import (
     LAYOUT_FILE,
@@ -208,7 +208,7 @@ class ScriptProgram:
         site.warnings = (*reply["warnings"], *own_warnings)
         if not is_trial:
             for warning in own_warnings:
-                print(f"lepton: round {config['round']}: {warning}")
+                log_finding(warning)
         model.batchnorm_progress = reply["batchnorm_progress"]
         loss: float | None = reply["loss"]
         return loss

@@ -6,7 +6,6 @@ the member counts once. The other ranks' replies show whether that loses anythin
 
 import math
 import re
-import sys
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait
@@ -18,7 +17,7 @@ import safetensors
 
 from node.base.buffers.views import Gathered
 from node.base.messages import Message
-from node.learning.script.environment import ScriptError
+from node.learning.script.environment import ScriptError, log_finding
 from node.learning.script.process import ScriptProcess, metrics_in
 from node.learning.script.shards import parameter_of
 from node.learning.script.torchrun import NO_GROUP, rank_variables
@@ -132,7 +131,7 @@ class ScriptRanks:
 
     def _warn(self, line: str) -> None:
         self._warnings.append(line)
-        print(f"lepton: {line}", file=sys.stderr, flush=True)
+        log_finding(line)
 
     def _require_same_introductions(self) -> None:
         for index, rank in enumerate(self._ranks):

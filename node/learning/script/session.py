@@ -11,12 +11,12 @@ from typing import Any, Final
 
 from blake3 import blake3
 
-from node.base.messages import Message, is_detail
+from node.base.messages import Message
 from node.base.sandbox.serving import Answer, Request
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.batchnorm import measured_progress
 from node.learning.script.carried_classes import carried_classes
-from node.learning.script.environment import ScriptError, total_rounds
+from node.learning.script.environment import ScriptError, log_finding, total_rounds
 from node.learning.script.kept import MODULES_OF_LAST_ROUND, KeptState
 from node.learning.script.private_loop import PrivateLoop, never_failing
 from node.learning.script.reseeding import watching_seeds
@@ -256,8 +256,8 @@ class Session:
     def _warn(self, warning: str) -> None:
         if warning not in self._warnings:
             self._warnings.append(warning)
-            if not self._is_trial and not is_detail(warning):
-                _log(warning)
+            if not self._is_trial and is_first_rank():
+                log_finding(warning)
 
 
 def _ending_note(end_with: str, best_round: int | None) -> str:

@@ -42,7 +42,7 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         examples: The number of training examples, for a data set without a length.
         validation_examples: The same for the evaluation data set. With 0, global models are not evaluated.
         end_with: The model with which a job's training ends, as in `rounds`. By default, it is `"best"` if the trainer
-            has `load_best_model_at_end`.
+            has `load_best_model_at_end`. The job's metric then replaces `metric_for_best_model`.
     """
 
     def __init__(
@@ -239,7 +239,6 @@ def _adapt_arguments(trainer: Any) -> None:
     if args.load_best_model_at_end:
         # The trainer's checkpoints and scores are this member's own.
         args.load_best_model_at_end = False
-        note("The job's metric replaces `metric_for_best_model`, because the members select the best model together.")
     # A round that starts from a checkpoint is a whole round too.
     args.ignore_data_skip = True
 
