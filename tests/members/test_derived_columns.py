@@ -11,7 +11,7 @@ from node.analytics.spec.plan import parse_plan
 from node.analytics.spec.query import LATEST_VERSION
 from node.analytics.spec.recipe import encode_recipe
 from node.app.documents.result_page import verify_page
-from tests.members.test_opt_out import DATA, owner, table
+from tests.members.test_opt_out import DATA, PERSONS, owner, table
 from tests.members.test_web_studies import write_genesis
 from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import PLAN, study_cluster
@@ -45,7 +45,7 @@ async def test_an_opt_out_reaches_derived_columns_and_resuming_warns_if_one_now_
         await add_rows(net.cluster, DATA, table(), tmp_path)
         study = await net.propose(plan.model_dump())
         await net.approve("m1")
-        await net.approve("m2", "", data_set=DATA)
+        await net.approve("m2", "", data_set=DATA, accept=PERSONS)
 
         await m2.data.exclude("rows", column="id", ids=[0])
         await m2.studies.approve(study.hex())

@@ -14,6 +14,7 @@ from node.api import DaemonRefused, InvalidArgument
 from node.app.documents.result_page import verify_page
 from node.app.text.disclosures import EXACT_RISKS
 from node.base.codec import encode
+from node.base.findings.acceptance import FindingError
 from node.base.types import ZERO_DIGEST
 from node.cli.main import lepton
 from node.core.permits import EgressPolicy
@@ -64,15 +65,15 @@ async def test_approvals_add_levels_only_to_open_columns_and_the_page_verifies(t
         await net.submit("m1", studies.CONTRACT, "add-levels", studies.AddLevels(study, (("disease", "2"),)))
         await net.approve("m1", choices=ACCEPT)
 
-        with pytest.raises(OperatorRefusal, match=r"also adds your levels .* \(sex: 'D'\)"):
-            await net.approve("m2")
+        with pytest.raises(OperatorRefusal, match=r"(?s)sex: approving adds 'D' .* --accept levels-published:sex$"):
+            await net.approve("m2", choices=ACCEPT)
         with pytest.raises(OperatorRefusal, match="sex is open"):
             await net.approve("m2", choices=ACCEPT | {"drop_undeclared": ["sex"]})
         data._egress = EgressPolicy(allow_open_columns=False)
         with pytest.raises(OperatorRefusal, match="allow_open_columns is false"):
             await net.approve("m2", choices=ACCEPT)
         data._egress = EgressPolicy()
-        await net.approve("m2", choices=ACCEPT)
+        await net.approve("m2", accept=["study-is-exact", "levels-published:sex"])
         with pytest.raises(AssertionError, match="You have approved this study"):
             await net.submit("m1", studies.CONTRACT, "add-levels", studies.AddLevels(study, (("sex", "X"),)))
         fit = await m1.stats.glm('I(sex == "D") ~ disease', family="binomial")
@@ -221,7 +222,9 @@ async def test_the_second_approver_sees_and_repeats_the_acceptance():
         with pytest.raises(DaemonRefused, match=UNACCEPTED):
             await by(BEN, m1.studies.approve(study, "rows.csv"))
         m1._session.__dict__["confirm"] = (questions := []).append
-        assert (await by(BEN, m1.approvals.confirm(study))).accepted
+        with pytest.raises(FindingError, match="ana has accepted study-is-exact"):
+            await by(BEN, m1.approvals.confirm(study))
+        assert (await by(BEN, m1.approvals.confirm(study, accept=["study-is-exact"]))).accepted
         assert {*EXACT_RISKS, "options: --accept-exact"} <= {*questions[0].notes}
 
 

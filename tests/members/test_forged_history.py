@@ -30,7 +30,7 @@ from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ledger.contracts.training.types import Proposed
 from node.ledger.overlay import Overlay
 from tests.members.test_approved_terms import propose_job
-from tests.members.test_opt_out import table
+from tests.members.test_opt_out import PERSONS, table
 from tests.members.test_validation import train, validation_query
 from tests.tools.approvals import write_released
 from tests.tools.forged_sharing import owner, upgrade
@@ -218,7 +218,7 @@ async def test_planted_approval_does_not_choose_the_version(tmp_path):
 
         with pytest.raises(OperatorRefusal, match="names version 1 of m1/rows"):
             await net.approve("m1", "", data_set="m1/rows")
-        await net.approve("m1", "", data_set="m1/rows@1")
+        await net.approve("m1", "", data_set="m1/rows@1", accept=PERSONS)
 
         assert (await net.run())["result"]["rows"] == 60
 
@@ -229,10 +229,10 @@ async def test_replaced_approval_that_never_answered_is_not_compared(tmp_path):
         study = await net.propose()
         with forging(net.cluster, "analyst") as forger:
             unapproved = forger.entries("studies")
-            await net.approve("m1", "", data_set="m1/rows")
+            await net.approve("m1", "", data_set="m1/rows", accept=PERSONS)
             await forger.reset(unapproved, "studies")
         await add_rows(net.cluster, "m1/rows", table(rows=[*rows_of("m1"), (57, 0.1, "F", 1)]), tmp_path)
-        await net.approve("m1", "", data_set="m1/rows")
+        await net.approve("m1", "", data_set="m1/rows", accept=PERSONS)
         await net.run()
 
         await net.propose(amends=study)
@@ -261,7 +261,7 @@ async def test_study_that_was_set_back_is_compared_with_its_own_earlier_data(tmp
         await net.propose()
         with forging(net.cluster, "analyst") as forger:
             unapproved = forger.entries("studies")
-            await net.approve("m1", "", data_set="m1/rows")
+            await net.approve("m1", "", data_set="m1/rows", accept=PERSONS)
             query = await net.ask()
             await net.result(query)
             await add_rows(net.cluster, "m1/rows", table(rows=[*rows_of("m1"), (57, 0.1, "F", 1)]), tmp_path)

@@ -10,6 +10,7 @@ import pytest
 from node.api import DaemonRefused, InvalidArgument
 from node.api.remote import Forbidden, RemoteMember
 from node.api.statistics.result_pages import verify_result
+from node.app.consent.entries.acceptances import accepted_for
 from node.app.consent.entries.quotas import merged_quotas
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.users import Users
@@ -34,7 +35,9 @@ pytestmark = pytest.mark.usefixtures("inline_statistics")
 
 OPEN_SEX = {"kind": "categorical", "levels": ("F",), "open": True}
 EXACT = {"disclosure": "exact", "columns": PLAN["columns"] | {"sex": OPEN_SEX}}
-FOLLOW = {"data_set": "rows", "accept_exact": True, "follow": True}
+LEVELS = ["levels-published:sex"]
+APPROVE = {"data_set": "rows", "accept_exact": True, "accept": LEVELS}
+FOLLOW = APPROVE | {"follow": True}
 DATE = r"\d{4}-\d\d-\d\d"
 
 
@@ -88,7 +91,7 @@ async def test_a_refresh_moves_all_sites_at_once_and_asks_only_owners_that_do_no
         await add_extract(net, "m2", tmp_path)
         first = await start_following(net, m1, tmp_path)
         assert "reveals the rows that changed" in str(questions[-1])
-        await m2.studies.approve(first, data_set="rows", accept_exact=True)
+        await m2.studies.approve(first, **APPROVE)
         await settled(net)
         unchanged = await analyst.studies.refresh()
         assert (unchanged.id, "nothing was proposed" in unchanged.notes[0]) == (first, True)
@@ -159,7 +162,9 @@ async def test_a_follower_leaves_misfits_new_levels_and_opt_outs_to_its_people(t
         study = await refreshed(net, analyst)
         assert "new levels of sex" in await deferred_because(net, m1, study["id"])
         assert study["plan"]["columns"]["sex"]["levels"] == ["F", "M"]
-        await m1.studies.approve(study["id"])
+        with pytest.raises(DaemonRefused, match="adds 'X' to the plan"):
+            await m1.studies.approve(study["id"])
+        await m1.studies.approve(study["id"], accept=LEVELS)
         assert ("new levels of sex", "X") in questions[-1].rows
         await add_extract(net, "m1", tmp_path, 11, sex="X")
         study = await refreshed(net, analyst)
@@ -315,7 +320,7 @@ async def test_refusing_a_followed_refresh_keeps_the_study_and_leaves_the_next_o
     ):
         await add_extract(net, "m2", tmp_path)
         first = await start_following(net, m1, tmp_path)
-        await m2.studies.approve(first, data_set="rows", accept_exact=True)
+        await m2.studies.approve(first, **APPROVE)
         await settled(net)
         await add_extract(net, "m1", tmp_path, 7)
         wrong = await refreshed(net, analyst)
@@ -376,12 +381,12 @@ async def test_two_approvers_allow_following_and_a_remote_analyst_refreshes(tmp_
                 for name in ("bea", "cem")
             ]
             ana = await stack.enter_async_context(RemoteMember(login.address, token=token))
-            assert (await bea.studies.approve(study, data_set="rows", accept_exact=True)).code == AWAITS_SECOND
+            assert (await bea.studies.approve(study, **APPROVE)).code == AWAITS_SECOND
             assert (await cem.studies.approve(study, **FOLLOW)).code == AWAITS_SECOND
             assert await follow_states(cem) == []
             (first,) = await bea.approvals.list()
             assert "--follow" in first["terms"]["options"]
-            await bea.approvals.confirm(first["id"])
+            await bea.approvals.confirm(first["id"], accept=["study-is-exact", *LEVELS])
             assert await follow_states(cem) == ["active"]
             await add_extract(net, "m1", tmp_path, 1)
             assert re.search(f"version 1 of {DATE} · version 2 is newer", (await browser.open(f"/studies/{study}"))[2])
@@ -400,4 +405,30 @@ async def test_two_approvers_allow_following_and_a_remote_analyst_refreshes(tmp_
             assert "new levels" not in str(waiting)
             page = (await browser.open(f"/studies/{waiting['id']}"))[2]
             assert ("new levels of sex" in page, "latest version of your data" in page) == (True, True)
-            assert "to version 3" in await confirmed(browser, "studies.approve", {"study": waiting["id"]})
+            assert "to version 3" in await confirmed(
+                browser, "studies.approve", {"study": waiting["id"], "accept[]": LEVELS[0]}
+            )
+
+
+async def test_a_followed_refresh_goes_on_only_with_what_a_person_has_accepted(tmp_path):
+    plan = {"disclosure": "exact", "columns": {"code": {"kind": "numeric", "identifier": True}}, "cohorts": {"all": {}}}
+    finding = "ids-spelled-differently:code"
+
+    async def add_codes(*codes):
+        await add_rows(net.cluster, "m1/rows", "\n".join(["code", *(f"p{at}" for at in range(20)), *codes]), tmp_path)
+
+    async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect() as m1:
+        await add_codes()
+        await m1.studies.approve((await net.propose(plan)).hex(), **FOLLOW | {"accept": []})
+        await add_codes("P1")
+
+        waiting = (await refreshed(net, m1))["id"]
+        assert f"--accept {finding}" in await deferred_because(net, m1, waiting)
+        await m1.studies.approve(waiting, accept=[finding])
+
+        for codes in (["P1", "P2"], ["P1", "P2", "P3"]):
+            await add_codes(*codes)
+            study = await refreshed(net, m1)
+            assert (study["state"], study["sites"]["m1"]["rows"]) == ("active", 20 + len(codes))
+        permit = Name.of(Kind.STUDY, bytes.fromhex(study["id"]))
+        assert accepted_for(journal_of(net.cluster["m1"].folder).read(), permit) == [finding, "study-is-exact"]

@@ -49,6 +49,10 @@ DESCRIPTION = {"label": "Rows", "purpose": "tests"}
 AGES = Table1(variables=("age",))
 
 
+PERSONS = ["repeated-persons:id"]
+"""What a guarded study of `table` needs."""
+
+
 def table(org="m2", rows=None):
     """Each person has two rows, and the ids are 000, 001, ..."""
     lines = (f"{at // 2:03},{','.join(map(str, row))}\n" for at, row in enumerate(rows or rows_of(org)))
@@ -76,7 +80,7 @@ async def start_on_data_set(bench, tmp_path):
     await add_rows(bench.cluster, DATA, table(), tmp_path)
     study = await bench.propose()
     await bench.approve("m1")
-    await bench.approve("m2", "", data_set=DATA)
+    await bench.approve("m2", "", data_set=DATA, accept=PERSONS)
     return study.hex()
 
 
@@ -144,7 +148,7 @@ async def test_a_new_study_cannot_use_an_earlier_version_or_a_copy(tmp_path):
         for data in ({"data_set": "rows@1"}, {"data": "copy.csv"}):
             with pytest.raises(DaemonRefused, match="were excluded"):
                 await member.studies.approve(study, **data)
-        outcome = await member.studies.approve(study, data_set="rows")
+        outcome = await member.studies.approve(study, data_set="rows", accept=PERSONS)
 
         assert "can expose the excluded persons" in " ".join(outcome.notes)
         assert "rows@1" not in " ".join(outcome.notes)
@@ -160,7 +164,7 @@ async def test_a_study_on_a_plain_file_resumes_on_the_data_set(tmp_path, is_impo
         (file := (tmp_path if is_imported else m2.folder.root) / "own.csv").write_text(table())
         study = (await bench.propose()).hex()
         await bench.approve("m1")
-        await bench.cluster.until_height((await member.studies.approve(study, file)).height)
+        await bench.cluster.until_height((await member.studies.approve(study, file, accept=PERSONS)).height)
         await bench.run()
 
         await member.data.add(file, "rows", **DESCRIPTION)
@@ -194,7 +198,7 @@ async def test_the_dashboard_lists_and_resumes_a_paused_study(tmp_path):
     async with study_cluster(1) as bench:
         await add_rows(bench.cluster, "m1/rows", table("m1"), tmp_path)
         study = (await bench.propose()).hex()
-        await bench.approve("m1", "", data_set="m1/rows")
+        await bench.approve("m1", "", data_set="m1/rows", accept=PERSONS)
         async with owner(bench.cluster["m1"]) as member:
             await member.data.exclude("rows", column="id", ids=[3])
             (event,) = await current_events(member, "m1")
@@ -221,7 +225,7 @@ async def test_resuming_through_the_api_needs_two_approvers(tmp_path):
                 for name, role in (("ana", "analyst"), ("bea", "approver"), ("cem", "approver"))
             ]
             for approver in (bea, cem):
-                await approver.studies.approve(study, data_set="rows")
+                await approver.studies.approve(study, data_set="rows", accept=PERSONS)
             await bench.cluster.until_height(m1.height)
             use_held_keys(local := await stack.enter_async_context(Member(m1.folder.root, say=print)), m1)
 
@@ -261,7 +265,7 @@ async def test_a_study_pauses_while_the_ledger_is_stalled(tmp_path):
         (m2.folder.root / "own.csv").write_text(table())
         study = (await bench.propose()).hex()
         await bench.approve("m1")
-        await bench.approve("m2", "own.csv")
+        await bench.approve("m2", "own.csv", accept=PERSONS)
         await bench.run()
         held_vault(m2).add(open_source(m2.folder.root / "own.csv"), "rows", **DESCRIPTION, now_ms=1)
         await bench.cluster.kill("m1")

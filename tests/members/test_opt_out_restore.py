@@ -19,7 +19,7 @@ from node.ledger.contracts import tasks, training
 from node.ledger.contracts.access import Operation
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
-from tests.members.test_opt_out import DATA, DESCRIPTION, assert_results_lack, owner, start_on_data_set, table
+from tests.members.test_opt_out import DATA, DESCRIPTION, PERSONS, assert_results_lack, owner, start_on_data_set, table
 from tests.tools.sharing import add_rows, fetched, grant, held_vault, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
@@ -110,7 +110,7 @@ async def test_a_study_on_a_file_pauses_although_the_backup_lacks_its_data_set(t
         (file := m2.folder.root / "own.csv").write_text(table())
         await bench.propose()
         await bench.approve("m1")
-        await bench.approve("m2", "own.csv")
+        await bench.approve("m2", "own.csv", accept=PERSONS)
         version = held_vault(m2).add(open_source(file), "rows", **DESCRIPTION, now_ms=1)
         if is_registered:
             await say(bench.cluster, "m2", "sharing", "register", registration(version))

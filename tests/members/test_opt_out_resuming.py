@@ -6,7 +6,16 @@ from node.api import DaemonRefused, InvalidArgument
 from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
-from tests.members.test_opt_out import DATA, DESCRIPTION, assert_results_lack, ids_in, owner, start_on_data_set, table
+from tests.members.test_opt_out import (
+    DATA,
+    DESCRIPTION,
+    PERSONS,
+    assert_results_lack,
+    ids_in,
+    owner,
+    start_on_data_set,
+    table,
+)
 from tests.tools.inline_statistics import inline_statistics  # noqa: F401
 from tests.tools.sharing import add_rows, held_vault
 from tests.tools.study_cluster import rows_of, study_cluster
@@ -48,7 +57,9 @@ async def test_a_study_on_the_visible_rows_of_a_workbook_resumes_without_the_hid
         workbook = write_workbook(tmp_path / "own.xlsx", hidden=[2, 3])
         study = (await bench.propose()).hex()
         await bench.approve("m1")
-        await bench.cluster.until_height((await member.studies.approve(study, workbook, read_as=VISIBLE)).height)
+        await bench.cluster.until_height(
+            (await member.studies.approve(study, workbook, read_as=VISIBLE, accept=PERSONS)).height
+        )
         await assert_results_lack(bench, (0,))
         (name,) = held_vault(m2).records.names()
 
@@ -68,7 +79,9 @@ async def test_no_hidden_row_returns_after_the_opt_out_of_a_hidden_person(tmp_pa
         workbook = write_workbook(tmp_path / "own.xlsx", hidden=[2, 3, 4, 5])
         study = await bench.propose()
         await bench.approve("m1")
-        await bench.cluster.until_height((await member.studies.approve(study.hex(), workbook, read_as=VISIBLE)).height)
+        await bench.cluster.until_height(
+            (await member.studies.approve(study.hex(), workbook, read_as=VISIBLE, accept=PERSONS)).height
+        )
         (name,) = held_vault(m2).records.names()
 
         await member.data.exclude(name, column="id", ids=[0], read_as=read_as)
@@ -78,13 +91,13 @@ async def test_no_hidden_row_returns_after_the_opt_out_of_a_hidden_person(tmp_pa
         with pytest.raises(DaemonRefused, match="excluded from"):
             await member.studies.approve(amended.hex(), workbook, read_as=["all-rows"])
         if read_as == VISIBLE:
-            await bench.approve("m2", "", data_set=f"m2/{name}")
+            await bench.approve("m2", "", data_set=f"m2/{name}", accept=PERSONS)
             await assert_results_lack(bench, (0, 1))
         else:
             # The copy already has the hidden rows, whatever a later exclusion says.
             await member.data.exclude(name, column="id", ids=[5], read_as=VISIBLE)
             with pytest.raises(OperatorRefusal, match="applies only to a workbook"):
-                await bench.approve("m2", "", data_set=f"m2/{name}")
+                await bench.approve("m2", "", data_set=f"m2/{name}", accept=PERSONS)
 
 
 @pytest.mark.tier("release")
@@ -93,7 +106,7 @@ async def test_a_study_on_a_workbook_that_was_added_later_needs_an_amendment(tmp
         workbook = write_workbook(m2.folder.root / "own.xlsx")
         study = await bench.propose()
         await bench.approve("m1")
-        await bench.approve("m2", "own.xlsx")
+        await bench.approve("m2", "own.xlsx", accept=PERSONS)
         await member.data.add(workbook, "rows", **DESCRIPTION)
         await member.data.exclude("rows", column="id", ids=[3])
 
@@ -103,7 +116,7 @@ async def test_a_study_on_a_workbook_that_was_added_later_needs_an_amendment(tmp
         await bench.approve("m1", "")
         with pytest.raises(OperatorRefusal, match="applies only to a workbook"):
             await bench.approve("m2", "", data_set=DATA, read_as=VISIBLE)
-        await bench.approve("m2", "", data_set=DATA)
+        await bench.approve("m2", "", data_set=DATA, accept=PERSONS)
 
         await assert_results_lack(bench, (3,))
 
@@ -113,7 +126,7 @@ async def test_a_file_in_two_data_sets_resumes_without_the_persons_of_both(tmp_p
         (m2.folder.root / "own.csv").write_text(table())
         study = (await bench.propose()).hex()
         await bench.approve("m1")
-        await bench.approve("m2", "own.csv")
+        await bench.approve("m2", "own.csv", accept=PERSONS)
         for data in (DATA, "m2/other"):
             await add_rows(bench.cluster, data, table(), tmp_path)
         await member.data.exclude("rows", column="id", ids=[1])
@@ -177,5 +190,5 @@ async def test_the_replacement_of_an_earlier_version_is_the_latest_only_after_th
         assert len(list(sharing.versions(view(m2.up.store.state, sharing.NAME), DATA))) == 3
         await bench.propose()
         await bench.approve("m1")
-        await bench.approve("m2", "", data_set=DATA)
+        await bench.approve("m2", "", data_set=DATA, accept=PERSONS)
         await assert_results_lack(bench, (7, 8))

@@ -14,7 +14,7 @@ from node.core.permits import Kind
 from node.edge.rpc import OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_exports import write_parts
-from tests.members.test_opt_out import DESCRIPTION, owner, table
+from tests.members.test_opt_out import DESCRIPTION, PERSONS, owner, table
 from tests.members.test_opt_out_elsewhere import share_held_keys
 from tests.members.test_web import dashboard
 from tests.members.test_web_roles import upload
@@ -40,7 +40,7 @@ async def test_a_budget_and_an_opt_out_stop_the_use_of_the_original(tmp_path, na
         shutil.copytree(original.parent, tmp_path / "copied" / "inner")
         await member.data.add(original, "rows", **DESCRIPTION)
         approved = await net.propose()
-        await net.approve("m1", f"data/{name}")
+        await net.approve("m1", f"data/{name}", accept=PERSONS)
         rows = m1.up._gate.rows
 
         await member.privacy.set_budget("rows", epsilon=8)
@@ -76,7 +76,7 @@ async def test_an_opt_out_in_a_hidden_row_stops_the_use_of_the_workbook(tmp_path
         later = write_sheet(tmp_path / "later.xlsx", rows[:-1], hidden=[2, 3])
         await member.data.add(workbook, "rows", read_as=["visible-rows"], **DESCRIPTION)
         approved = await net.propose()
-        await net.approve("m1", "data/rows.xlsx", read_as=("all-rows",))
+        await net.approve("m1", "data/rows.xlsx", read_as=("all-rows",), accept=PERSONS)
 
         excluded = await member.data.exclude("rows", column="id", ids=["000"])
 

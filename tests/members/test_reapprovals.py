@@ -14,6 +14,8 @@ from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.tools.approvals import lose_approval
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
+LOST = ["approval-record-lost"]
+
 
 async def test_a_study_answers_again_after_its_lost_or_stopped_approval_is_repeated():
     async with study_cluster(1, analyst=False) as net, net.cluster["m1"].connect() as owner:
@@ -24,7 +26,11 @@ async def test_a_study_answers_again_after_its_lost_or_stopped_approval_is_repea
 
         with pytest.raises(OperatorRefusal, match="counts 60 rows or persons, but this one 80"):
             await net.approve("m1", "other.csv")
-        assert (await owner.studies.approve(study.hex(), "rows.csv", omit=["score"])).accepted
+        assert (
+            await owner.studies.approve(
+                study.hex(), "rows.csv", omit=["score"], accept=[*LOST, "versions-not-compared"]
+            )
+        ).accepted
         assert (await net.run())["result"]["rows"] == 60
 
         journal_of(m1.folder).append(Stop(Name.of(Kind.STUDY, study)))
@@ -74,9 +80,9 @@ async def test_a_repeated_approval_needs_both_approvers():
         await by(BEN, owner.approvals.confirm(study))
         lose_approval(net.cluster["m1"].folder, net.id)
 
-        await by(ANA, owner.studies.approve(study, "rows.csv"))
+        await by(ANA, owner.studies.approve(study, "rows.csv", accept=LOST))
         assert (await owner.permits.show(study))["state"] == "unconfirmed"
-        await by(BEN, owner.approvals.confirm(study))
+        await by(BEN, owner.approvals.confirm(study, accept=LOST))
 
         permit = await owner.permits.show(study)
         assert (permit["state"], permit["person"], permit["terms"]["file"]) == ("active", BEN.name, "rows.csv")

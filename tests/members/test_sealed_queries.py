@@ -277,7 +277,7 @@ async def test_a_forged_ledger_cannot_relabel_a_total_that_an_owner_has_read(mon
         write_rows(net.cluster["m2"], [(*row[:2], "D" if row[0] < 30 else row[2], row[3]) for row in rows_of("m2")])
         study = await net.propose({"disclosure": "exact", "columns": columns})
         for org in net.owners:
-            await net.approve(org, choices={"accept_exact": True})
+            await net.approve(org, choices={"accept_exact": True}, accept=["levels-published"])
         table = Crosstab(row="sex", column="disease")
         honest = await net.result(first := await net.ask(table))
         sums = net.job(first).sums

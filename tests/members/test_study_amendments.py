@@ -1,6 +1,7 @@
 """What an owner is shown of an amendment, and what carries over from its last approval."""
 
 import html
+import re
 
 import pytest
 
@@ -93,13 +94,13 @@ async def test_an_omitted_column_stays_omitted_until_the_owner_includes_it():
         assert (await review(net, "rows.csv"))["choices"]["omit"] == ["SCORE_"]
         included = await review(net, choices={"include": ["SCORE_"]})
         assert included["choices"]["omit"] == []
-        assert "WARNING: these options no longer apply: --omit SCORE_" in included["notes"]
+        assert included["problems"] == []
         is_change = [note.startswith("changes since study") for note in included["notes"]]
         assert (is_change[-1], is_change) == (True, sorted(is_change))
 
 
 @pytest.mark.tier("release")
-async def test_changing_an_omission_after_a_query_is_warned_about():
+async def test_changing_an_omission_after_a_query_stops_until_it_is_accepted_once():
     warning = "WARNING: you change whether you omit {!r}, after the study has had queries"
 
     async def notes(**choices):
@@ -116,6 +117,13 @@ async def test_changing_an_omission_after_a_query_is_warned_about():
         assert ("lacks your rows, so comparing it" in kept, "you change whether" in kept) == (True, False)
         assert warning.format("age") in await notes(omit=["age"])
         assert warning.format("score") in await notes(include=["score"])
+
+        with pytest.raises(OperatorRefusal, match="add --accept omissions-changed"):
+            await net.approve("m1", "", choices={"include": ["score"]})
+        await net.approve("m1", "", choices={"include": ["score"]}, accept=["omissions-changed"])
+        await net.propose(amends=net.id)
+        assert (await review(net))["problems"] == []
+        assert "--accept omissions-changed" in (await review(net, choices={"omit": ["age"]}))["problems"][0]
 
 
 @pytest.mark.tier("release")
@@ -242,7 +250,7 @@ async def test_a_hint_that_a_new_one_overrides_no_longer_applies():
         notes = (await review(net, read_as=("month-first",)))["notes"]
 
         assert "these options of your earlier approval still apply: --read-as missing=age=21" in notes
-        assert "WARNING: these options no longer apply: --read-as day-first" in notes
+        assert not any("day-first" in note for note in notes)
 
 
 @pytest.mark.tier("release")
@@ -257,7 +265,10 @@ async def test_options_carry_over_if_the_owner_names_the_same_table_again():
 
         same, other = await review(net, "rows.csv"), await review(net, "other.csv")
         assert f"these options of your earlier approval still apply: {options}" in same["notes"]
-        assert f"WARNING: these options no longer apply: {options}" in other["notes"]
+        assert same["problems"] == []
+        assert re.fullmatch(
+            f"(?s)these options no longer apply: {options}.*--accept options-dropped", *other["problems"]
+        )
 
 
 async def test_an_amendment_keeps_the_approved_version_of_the_data_or_stops(tmp_path):
@@ -322,7 +333,9 @@ async def test_approval_warns_that_a_lost_record_had_options():
         with pytest.raises(OperatorRefusal, match="cannot reuse your earlier approval"):
             await review(net)
 
-        await net.approve("m1", choices={"omit": ["score"]})
+        with pytest.raises(OperatorRefusal, match="add --accept approval-record-lost"):
+            await net.approve("m1", choices={"omit": ["score"]})
+        await net.approve("m1", choices={"omit": ["score"]}, accept=["approval-record-lost"])
         await net.propose(amends=net.id)
 
         reviewed = await review(net)
@@ -340,4 +353,4 @@ async def test_approval_does_not_claim_that_the_data_differs_if_the_record_is_lo
         await net.propose(amends=first)
 
         (note,) = [note for note in (await review(net, "rows.csv"))["notes"] if "the data that answered" in note]
-        assert note.startswith("cannot tell whether")
+        assert note.startswith("WARNING: cannot tell whether")

@@ -90,7 +90,7 @@ async def test_all_sites_check_their_own_cells_once_the_same_rows_were_pooled_wi
 
         await net.start(owners=("m1", "m2", "m3"))
         assert not (await first_state()).startswith(OWN_CELLS, len(salt_line()))
-        await net.start()
+        await net.start(accept=["owners-in-other-studies"])
 
         assert (await first_state()).startswith(OWN_CELLS, len(salt_line()))
         assert any("the sums of m4" in note for note in net.read("m2", "study", study=net.id.hex())["notes"])

@@ -9,6 +9,7 @@ from typer.testing import CliRunner
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.api import InvalidArgument, Member
 from node.api.remote import Forbidden, RemoteMember
+from node.base.findings.acceptance import accepting
 from node.base.messages import has_code
 from node.cli.main import lepton
 from node.edge.rpc import AWAITS_SECOND, OperatorRefusal, StudyOptions
@@ -25,6 +26,7 @@ from tests.tools.remote_user import token_of
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster, write_rows
 
 SHARED = {"exclusive": False}
+WAIVE = ["study-not-exclusive"]
 FIRST, SECOND = ("m1", "m2"), ("m1", "m3")
 EXPOSED = "with and without m2 can reveal single rows"
 
@@ -44,16 +46,21 @@ async def problems(net, study):
 async def test_studies_that_are_not_exclusive_share_a_table_but_amendments_still_need_consent():
     async with study_cluster(analyst=False) as net, net.cluster["m2"].connect(confirm=(asked := []).append) as m2:
         first = await net.propose(SHARED, owners=FIRST)
-        await net.approve("m1")
-        await net.cluster.until_height((await m2.studies.approve(first.hex(), "rows.csv")).height, WAIT_S)
+        with pytest.raises(OperatorRefusal, match="add --accept study-not-exclusive"):
+            await net.approve("m1")
+        await net.approve("m1", accept=WAIVE)
+        await net.cluster.until_height((await m2.studies.approve(first.hex(), "rows.csv", accept=WAIVE)).height, WAIT_S)
         await net.run()
-        second = await net.start(SHARED, owners=SECOND)
+        second = await net.start(SHARED, owners=SECOND, accept=WAIVE)
 
         assert (await net.run(study=second))["result"]["rows"] == 140
         assert (await net.run(study=first))["result"]["rows"] == 130
         (waiver,) = coded(asked[0].notes, "study-not-exclusive")
         assert "Comparing projects can reveal your sums" in waiver
         assert "an amendment may leave you out only with your consent" in asked[0].notes[-2]
+
+        amended = await review(net, await net.propose(SHARED, amends=second, owners=SECOND))
+        assert (amended["problems"], len(coded(amended["notes"], "accepted-for-study"))) == ([], 1)
 
         alone = await review(net, await net.propose(SHARED, owners=("m1",)))
         assert (alone["problems"], coded(alone["notes"], "study-not-exclusive")) == ([], [])
@@ -79,17 +86,18 @@ async def test_an_amendment_waives_a_veto_only_once_all_approve_and_cannot_take_
         assert f"Study {first.hex()[:8]} is exclusive" in await problems(net, second)
 
         waiving = await net.propose(SHARED, amends=first, owners=FIRST)
-        notes = (await net.approve("m1")).notes
+        notes = (await net.approve("m1", accept=WAIVE)).notes
         assert any("exclusive: false (was: true)" in note for note in notes)
         assert EXPOSED in await problems(net, second)
 
-        await net.approve("m2")
+        await net.approve("m2", accept=WAIVE)
         await net.run()
-        assert await problems(net, second) == ""
+        with accepting(WAIVE):
+            assert await problems(net, second) == ""
 
         net.id = second
         for org in SECOND:
-            await net.approve(org)
+            await net.approve(org, accept=WAIVE)
         exclusive = await net.propose(amends=waiving, owners=FIRST)
         write_rows(net.cluster["m1"], rows_of("m4"), "unrelated.csv")
         assert coded((await review(net, exclusive, "unrelated.csv"))["notes"], "stops-other-study") == []
@@ -157,7 +165,7 @@ async def test_an_owner_consents_by_command_dashboard_or_http_and_its_study_goes
             with pytest.raises(InvalidArgument, match="only to the study's data owners: m2"):
                 await admin.studies.allow_without(alone.hex())
             await net.cluster.until_height((await admin.studies.allow_without(by_http.hex())).height, WAIT_S)
-            assert "\nexclusive = false" in (await admin.studies.draft(m1.folder.root / "rows.csv")).text
+            assert "\nexclusive" not in (await admin.studies.draft(m1.folder.root / "rows.csv")).text
 
         await net.approve("m2")
         assert (await net.run(study=alone))["result"]["rows"] == 70
@@ -165,13 +173,13 @@ async def test_an_owner_consents_by_command_dashboard_or_http_and_its_study_goes
 
 
 @pytest.mark.tier("release")
-async def test_a_draft_without_a_network_is_not_exclusive(tmp_path):
+async def test_a_draft_is_exclusive(tmp_path):
     table = write_table(tmp_path / "rows.csv")
 
     async with Member(tmp_path / "no-member") as member:
         draft = await member.studies.draft(table)
 
-    assert "\nexclusive = false" in draft.text
+    assert "\nexclusive" not in draft.text
 
 
 @pytest.mark.tier("release")

@@ -107,13 +107,24 @@ async def test_an_added_owner_is_warned_and_the_earlier_study_then_stops():
         await net.run()
         await net.propose()
         await net.approve("m1")
-        notes = (await net.approve("m2")).notes
+        with pytest.raises(OperatorRefusal, match="add --accept owners-in-other-studies"):
+            await net.approve("m2")
+        notes = (await net.approve("m2", accept=["owners-in-other-studies"])).notes
 
         await net.run()
         refused = await net.ended(await net.ask(study=alone))
 
         assert any(f"studies without you ({alone.hex()[:8]})" in note for note in notes)
         assert (refused["state"], EXPOSED in refused["reason"]) == ("refused", True)
+
+
+async def test_a_study_of_other_columns_or_with_a_third_owner_does_not_stop_an_added_owner():
+    async with study_cluster(3, analyst=False) as net:
+        await net.propose({"columns": {"weight": {"kind": "numeric"}}, "cohorts": {"all": {}}}, owners=("m1",))
+        await net.propose(owners=("m1", "m3"))
+        await net.propose(owners=("m1", "m2"))
+
+        assert (await net.approve("m2")).accepted
 
 
 async def test_an_owner_is_not_exposed_by_a_smaller_study_that_was_proposed_after_its_approval():

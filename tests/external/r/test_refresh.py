@@ -4,7 +4,7 @@ import pytest
 
 from node.app.folder.users import Users
 from tests.members.test_monthly import EXACT, add_extract, start_following
-from tests.members.test_opt_out import owner, table
+from tests.members.test_opt_out import PERSONS, owner, table
 from tests.members.test_web import dashboard
 from tests.tools.remote_user import token_of
 from tests.tools.sharing import add_rows
@@ -90,7 +90,7 @@ async def test_follow_up_queries_stop_after_an_opt_out(rscript, tmp_path, disclo
     async with study_cluster(1, analyst=False, protocol=protocol) as net, owner(net.cluster["m1"]) as member:
         await add_extract(net, "m1", tmp_path)
         study = (await net.propose({"disclosure": disclosure})).hex()
-        await member.studies.approve(study, data_set="rows", accept_exact=disclosure == "exact")
+        await member.studies.approve(study, data_set="rows", accept_exact=disclosure == "exact", accept=PERSONS)
         async with dashboard(net.cluster) as (m1, login, _):
             remote = {"LEPTON_REMOTE": login.address, "LEPTON_TOKEN": token_of(m1, "ana", "analyst")}
             Users(m1.folder).assign("ana", "study", study)

@@ -1,5 +1,8 @@
 """R shows a member's refusals with its own arguments, and those resolve them."""
 
+import sys
+from pathlib import Path
+
 from tests.members.test_remote import server
 from tests.tools.remote_user import token_of
 
@@ -23,6 +26,21 @@ expect_error(fed_glm(study, days ~ state, weights = days), "`weights` needs")
 expect_error(fed_survfit(study, Surv(days, state) ~ 1), 'state == "LEVEL" in Surv()', fixed = TRUE)
 expect_s3_class(fed_survfit(study, Surv(days, state == 2) ~ 1), "lepton_km")
 """
+REHEARSAL = """
+library(lepton)
+library(testthat)
+sites <- list(east = data.frame(patient_id = c("P1", paste0("p", 1:19)), x = 1:20 / 7))
+command <- Sys.getenv("LEPTON_COMMAND")
+expect_error(rehearse(sites, lepton = command), 'add accept = "ids-spelled-differently:patient_id"', fixed = TRUE)
+study <- rehearse(sites, lepton = command, accept = "ids-spelled-differently:patient_id")
+expect_equal(nobs(fed_count(study)), 20)
+"""
+
+
+async def test_a_rehearsal_takes_the_acceptance_that_its_error_names(rscript, tmp_path):
+    (tmp_path / "rehearsal.R").write_text(REHEARSAL)
+
+    await rscript("rehearsal.R", LEPTON_COMMAND=str(Path(sys.executable).with_name("lepton")))
 
 
 async def test_refusals_name_the_arguments_of_r(rscript, tmp_path):

@@ -51,7 +51,9 @@ async def start_study(cluster, folder, table, disclosure):
 
     async def approve(site):
         async with Member(cluster.folder(site), confirm=print, say=print) as member:
-            return await member.studies.approve(study.id, folder / f"{table}-{site}.csv", accept_exact=is_exact)
+            # The first site's draft lacks some of the other sites' levels.
+            accept = ["study-is-exact", "levels-published"] if is_exact else []
+            return await member.studies.approve(study.id, folder / f"{table}-{site}.csv", accept=accept)
 
     approvals = await asyncio.gather(*map(approve, SITES))
     await until_height(cluster, max(approval.height for approval in approvals))

@@ -160,14 +160,17 @@ def test_the_commands_start_without_numpy_and_run_without_torch():
 
 
 @pytest.mark.tier("release")
-def test_a_local_query_warns_about_a_code_in_its_own_columns(folder):
+def test_a_local_query_stops_on_a_code_in_its_own_columns(folder):
     write_trial(folder / "rows.csv", [(999, *row[1:]) if at % 10 == 1 else row for at, row in enumerate(ROWS)])
 
-    def warns(*words):
-        return any("column age has 999 in 20 rows" in line for line in stats("table1", *words)["warnings"])
+    def mean_age(*options):
+        return stats("glm", "age ~ 1", *options)["terms"][0]["estimate"]
 
-    assert warns("age")
-    assert not any([warns("days"), warns("age", "--missing", "age=999"), warns("age", "--real", "age=999")])
+    ages = [row[0] for at, row in enumerate(ROWS) if at % 10 != 1]
+    assert "column age has 999 in 20 rows" in str(run("stats", "table1", "age", "--data", "rows.csv").exception)
+    assert stats("table1", "days")["rows"] == len(ROWS)
+    assert mean_age("--missing", "age=999") == pytest.approx(np.mean(ages))
+    assert mean_age("--real", "age=999") == pytest.approx(np.mean([*ages, *[999] * 20]))
     assert "where the value is a number" in str(
         run("stats", "count", "--data", "rows.csv", "--real", "age=x").exception
     )
@@ -177,3 +180,31 @@ def test_a_local_query_matches_column_names_as_an_approval_does():
     histogram = stats("histogram", "AGE", "--missing", "AGE=50")
 
     assert histogram["rows"] == sum(row[0] != 50 for row in ROWS) < len(ROWS)
+
+
+def test_a_finding_stops_a_local_query_and_a_draft_until_it_is_accepted(folder):
+    rows = [(3 + at * 1.5, 100 + at * 7) for at in range(20)]
+    rows.append(tuple(map(sum, zip(*rows, strict=True))))
+    (folder / "rows.csv").write_text("dose,cost\n" + "".join(f"{dose},{cost}\n" for dose, cost in rows))
+
+    for words in (("stats", "count", "--data", "rows.csv"), ("study", "new", "rows.csv")):
+        assert "add --accept possible-total" in str(run(*words).exception)
+    assert not (folder / "study.toml").exists()
+
+    assert stats("count", "--accept", "possible-total")["rows"] == 21
+    assert lepton.local_stats("rows.csv", accept=["possible-total"]).count().json["rows"] == 21
+    assert run("study", "new", "rows.csv", "--accept", "possible-total").exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "remedy"),
+    [
+        ((), "repeated-persons", ("--disclosure", "exact")),
+        (("--disclosure", "private", "--epsilon", "4"), "study-needs-unit", ("--unit", "patient_id")),
+    ],
+)
+def test_a_draft_stops_if_its_protection_counts_rows_but_persons_repeat(folder, options, code, remedy):
+    (folder / "rows.csv").write_text("patient_id,dose\n" + "".join(f"{at // 4},{at % 17}.5\n" for at in range(120)))
+
+    assert f"add --accept {code}:patient_id" in str(run("study", "new", "rows.csv", *options).exception)
+    assert run("study", "new", "rows.csv", *options, *remedy).exit_code == 0

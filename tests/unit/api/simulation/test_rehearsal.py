@@ -1,7 +1,6 @@
 """A rehearsal answers like a fit on the pooled rows, and applies a study's rules."""
 
 import json
-import re
 
 import numpy as np
 import pytest
@@ -90,9 +89,20 @@ def test_a_site_with_hidden_rows_is_named(sites):
     rows = [line.split(",") for line in sites["east"].read_text().splitlines()]
     sites["east"] = write_sheet(sites["east"].with_suffix(".xlsx"), rows, hidden=[2, 3])
 
-    printed = " ".join(str(lepton.rehearse(sites).count()).split())
+    with pytest.raises(ExplainedError, match=r"the sheet hides 2 of its rows.* \(site east\)"):
+        lepton.rehearse(sites).count()
 
-    assert re.search(r"Warning: the sheet hides 2 of its rows.* \(site east\)", printed)
+
+@pytest.mark.parametrize("split_by", [None, "centre"])
+def test_a_rehearsal_stops_on_what_an_owner_would_have_to_accept(tmp_path, split_by):
+    path = tmp_path / "rows.csv"
+    ids = ["p1", "P1", *(f"p{number}" for number in range(2, 20))]
+    path.write_text("patient_id,centre,x\n" + "".join(f"{id_},east,{at / 7}\n" for at, id_ in enumerate(ids)))
+
+    with pytest.raises(ExplainedError, match="add --accept ids-spelled-differently:patient_id"):
+        lepton.rehearse(path, split_by=split_by).count()
+
+    assert lepton.rehearse(path, split_by=split_by, accept=["ids-spelled-differently"]).count().json["rows"] == 20
 
 
 def test_the_rules_of_an_exact_study_apply(sites):
