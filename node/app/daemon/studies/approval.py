@@ -448,7 +448,9 @@ class StudyApprovals:
             )
             notes.append(Message.finding("study-owners-changed", template, owners=names))
         earlier = self._chooser.earlier(self._study(study.id))
-        lost = lost_versions(self._chooser.shown(), study, earlier)
+        unrecorded = lost_versions(self._chooser.shown(), study, earlier)
+        # The ledger still shows the version of a data set whose record is lost.
+        lost = [one for one in unrecorded if (own := one.approval_of(self._org)) and own.data != chosen.commitment]
         return notes + other_data_warnings(lost, last_standing(earlier), chosen.selection, sha256, plan_of(study).k)
 
     def _study(self, id_: Digest) -> StudyView:
