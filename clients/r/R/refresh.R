@@ -1,7 +1,7 @@
 # Moving a study to its owners' latest data, and keeping the results of different data apart.
 
-refresh_study <- function(study) {
-  outcome <- call_api(login_of(study), "studies.refresh", list(study = study_id(study)))
+refresh_study <- function(study, accept = NULL) {
+  outcome <- call_api(login_of(study), "studies.refresh", list(study = study_id(study), accept = as_array(accept)))
   refreshed <- call_api(login_of(study), "studies.get", list(study = outcome$id))
   notes <- unlist(outcome$notes)
   if (refreshed$state != "active") {

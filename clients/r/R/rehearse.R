@@ -1,6 +1,7 @@
 # A study of data frames on this computer. A local Lepton answers each call as the sites' daemons would.
 
-rehearse <- function(sites, study = NULL, derive = NULL, missing = NULL, real = NULL, lepton = Sys.which("lepton")) {
+rehearse <- function(sites, study = NULL, derive = NULL, missing = NULL, real = NULL, lepton = Sys.which("lepton"),
+                     accept = NULL) {
   is_frames <- is.list(sites) && length(sites) && all(vapply(sites, is.data.frame, NA))
   if (!is_frames || is.null(names(sites)) || !all(nzchar(names(sites)))) {
     fail("sites must be a named list of data frames, such as list(a = rows_a, b = rows_b) or split(rows, rows$centre).")
@@ -14,7 +15,8 @@ rehearse <- function(sites, study = NULL, derive = NULL, missing = NULL, real = 
   Map(write_site, sites, files)
   setup <- list(
     data = unname(Map(list, names(sites), files)), study = if (!is.null(study)) normalizePath(study, mustWork = FALSE),
-    derive = as_array(derive), missing = as_array(missing), real = as_array(real), levels = factor_levels(sites)
+    derive = as_array(derive), missing = as_array(missing), real = as_array(real), levels = factor_levels(sites),
+    accept = as_array(accept)
   )
   write_document(setup, file.path(folder, "setup.json"))
   login <- list(url = "The rehearsal", rehearsal = folder, command = unname(lepton))

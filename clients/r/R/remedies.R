@@ -17,7 +17,8 @@ other_forms <- c(
   auc = "fed_auc()", link = "a family with that link", ml = "REML = FALSE", nagq = "nAGQ", risks = "fed_risks()",
   concordance = "fed_concordance()", ph_test = "fed_zph()", study = "connect(study = )"
 )
-r_names <- c(argument_names, event_level = "event_level", structure(names(other_forms), names = names(other_forms)))
+r_names <- c(argument_names, accept = "accept", event_level = "event_level",
+             structure(names(other_forms), names = names(other_forms)))
 
 # The remedies that R has a form for, in the order of the text. Malformed ones are ignored.
 r_remedies <- function(text, remedies) {
@@ -39,9 +40,24 @@ is_remedy <- function(remedy) {
     is.numeric(remedy$start) && is.numeric(remedy$end) && remedy$start < remedy$end
 }
 
+# R takes an argument only once, so adjacent options `--accept` become one vector.
+merge_acceptances <- function(remedies) {
+  merged <- list()
+  for (remedy in remedies) {
+    last <- if (length(merged)) merged[[length(merged)]]
+    if (remedy$argument == "accept" && identical(last$argument, "accept") && remedy$start == last$end + 1) {
+      remedy$value <- c(last$value, remedy$value)
+      remedy$start <- last$start
+      merged[[length(merged)]] <- NULL
+    }
+    merged <- c(merged, list(remedy))
+  }
+  merged
+}
+
 with_arguments <- function(text, remedies, fields = NULL) {
   # From the end, so that the earlier offsets stay valid.
-  for (remedy in rev(remedies)) {
+  for (remedy in rev(merge_acceptances(remedies))) {
     text <- paste0(substr(text, 1, remedy$start), as_argument(remedy, fields), substr(text, remedy$end + 1, nchar(text)))
   }
   text
@@ -52,7 +68,7 @@ as_argument <- function(remedy, fields = NULL) {
   if (remedy$argument == "study" && !is.null(remedy$value)) return(paste0("connect(study = ", deparse(remedy$value), ")"))
   if (remedy$argument %in% names(other_forms)) return(other_forms[[remedy$argument]])
   if (is.null(remedy$value)) return(paste0("`", remedy$argument, "`"))
-  paste(remedy$argument, "=", deparse(remedy$value))
+  paste(remedy$argument, "=", paste(deparse(remedy$value), collapse = ""))
 }
 
 as_event <- function(level, column) {

@@ -11,10 +11,12 @@
   \code{lepton_data_changed}.
 }
 \usage{
-refresh_study(study)
+refresh_study(study, accept = NULL)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}. Connect by the study's name, because a refresh has a new id.}
+  \item{accept}{Findings to go on despite, such as \code{"join-outdated"}. The error names the value to pass. This
+    accepts nothing on behalf of an owner.}
 }
 \value{A data frame with each \code{site}, its \code{data_set}, the \code{version} in use and the \code{date} of that
   version's registration. They are \code{NA} for a site that has approved a file.}

@@ -7,7 +7,7 @@ daemons do. It needs Lepton on this computer, but no member or network.
 }
 \usage{
 rehearse(sites, study = NULL, derive = NULL, missing = NULL, real = NULL,
-         lepton = Sys.which("lepton"))
+         lepton = Sys.which("lepton"), accept = NULL)
 }
 \arguments{
 \item{sites}{A named list of data frames. The names have lower-case letters, digits, \code{-} and \code{_}, and are the
@@ -16,6 +16,8 @@ levels of \code{site}.}
 \item{derive}{Columns to compute, such as \code{"old = age >= 65"}.}
 \item{missing, real}{Missing codes, and values that only look like them, such as \code{"age=99"}.}
 \item{lepton}{The path of the \code{lepton} command.}
+\item{accept}{Findings to go on despite, such as \code{"possible-total"}. What would stop an owner's approval stops
+the rehearsal too, and the error names the value to pass.}
 }
 \value{A study, like the result of \code{\link{connect}}. It lasts until R exits, and keeps copies of the rows in R's
 temporary folder.}

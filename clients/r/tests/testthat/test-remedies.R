@@ -9,6 +9,14 @@ test_that("a remedy is shown as an argument", {
   expect_equal(shown("\u4f53\u91cd --where: no --where.", remedy("where", 15, 22)), "\u4f53\u91cd --where: no `subset`.")
 })
 
+test_that("several acceptances are shown as one argument", {
+  expect_equal(shown("add --accept a", remedy("accept", 4, 14, "a")), 'add accept = "a"')
+  expect_equal(
+    shown("add --accept a --accept b:x.", remedy("accept", 4, 14, "a"), remedy("accept", 15, 27, "b:x")),
+    'add accept = c("a", "b:x").'
+  )
+})
+
 test_that("unknown and malformed remedies leave the text as it is", {
   expect_equal(shown("pass --omit a", remedy("omit", 5, 13, "a"), remedy("by", 5, 99), remedy("by", "5", 7), 3), "pass --omit a")
 })
