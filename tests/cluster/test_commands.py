@@ -370,7 +370,8 @@ def test_ages_in_months_are_refused_before_anything_is_published_unless_the_colu
 @pytest.mark.tier("release")
 def test_from_rows_to_a_model_without_writing_a_column(pair):
     table, draft = pair.root / "patients.csv", pair.root / "drafted.toml"
-    table.write_text(rows(200, 0))
+    # One exception, because a draft leaves out a column whose threshold defines the label.
+    table.write_text(rows(200, 0).replace("\n31,m,0", "\n31,m,1", 1))
 
     pair.lepton("east", "job", "new", table, "--label", "ill", "--out", draft)
     tried = pair.json("east", "job", "check", draft, "--data", table, "--rounds", "3")

@@ -25,7 +25,9 @@ from tests.tools.sharing import add_rows
 pytestmark = pytest.mark.tier("release")
 
 SETTINGS = {"learning": {"unconfined": True}}
-STORED = "age,ward,ill\n" + "".join(f"{20 + at % 60},secret{at % 2},{int(at % 60 > 30)}\n" for at in range(300))
+STORED = "age,ward,ill\n" + "".join(
+    f"{20 + at % 60},secret{at % 2},{int(at % 60 > 30 or at == 1)}\n" for at in range(300)
+)
 OWN = STORED.replace("secret", "own")
 RECIPE = {
     "label": "ill",
