@@ -42,6 +42,7 @@ NOT_MESSAGES = (
     "app/authoring/files/studyfile.py:_TERMS",
     "app/authoring/files/studyfile.py:_ROW_UNIT",
     "app/authoring/files/studyfile.py:_FREE_COHORTS",
+    "base/findings/",
     "learning/script/session.py:_ENDINGS",
     "learning/spec/families.py",
     "app/practice/",

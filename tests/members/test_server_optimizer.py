@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 import safetensors.numpy
 
+from node.base.findings.acceptance import FindingError
 from node.testing.cluster import Cluster
 
 pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
@@ -53,9 +54,11 @@ async def test_a_continued_job_ends_like_one_without_a_break(tmp_path):
         first = await run(await clients["m1"].jobs.propose(tmp_path / "job.json"))
         state = Path(first["model_path"]).with_suffix(".optimizer")
         state.write_bytes(b"damaged")
-        fresh = await clients["m2"].jobs.continue_from(first["id"])
+        with pytest.raises(FindingError, match="would start from zero"):
+            await clients["m2"].jobs.continue_from(first["id"])
+        fresh = await clients["m2"].jobs.continue_from(first["id"], accept=["optimizer-state-missing"])
         assert (await clients["m2"].jobs.get(fresh.id))["server_optimizer"] == first["server_optimizer"]
-        assert any("starts from zero" in line for line in said)
+        assert any("start from zero" in line for line in said)
         await clients["m2"].models.restore(first["id"])
         second = await run(await clients["m2"].jobs.continue_from(first["id"]))
 

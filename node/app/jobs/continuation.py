@@ -89,7 +89,8 @@ def continued(
     if metric is not None and (direction := right_direction(JobSpec.from_json(job["recipe"]).selection)):
         # Earlier releases accepted the wrong direction, with which no member could approve the new job.
         metric = metric.model_copy(update={"direction": direction})
-        warn(f"The new job starts from the old one's worst model, and will {direction} `{metric.name}`.")
+        template = "The new job starts from the old one's worst model, and will {direction} `{metric}`."
+        warn(Message.finding("metric-direction-corrected", template, direction=direction, metric=metric.name))
     recipe = recipe.model_copy(update={"start": start, "privacy": privacy, "metric": metric})
     return replace(terms, recipe=canonical_json(recipe.model_dump()))
 
@@ -105,10 +106,11 @@ def continued_options(job: Mapping[str, Any], folder: Folder, warn: Callable[[st
         return options
     path = model.with_suffix(OPTIMIZER_SUFFIX)
     if not path.exists() or file_digest(file := read_or_map(path)) != digest:
-        warn(
-            "The server optimizer starts from zero, because this member does not have its state. To keep it, withdraw "
-            f"the new job, and first run: lepton model restore {job['id'][:16]}"
+        template = (
+            "the server optimizer would start from zero, because this member does not have its state. To keep it, "
+            "first run: {lepton model restore} {job}"
         )
+        warn(Message.finding("optimizer-state-missing", template, job=job["id"][:16]))
         return options
     stage_start(folder.models, file)
     return replace(options, server_optimizer=replace(options.server_optimizer, start=digest))
@@ -157,10 +159,11 @@ def stage_program(job: Mapping[str, Any], folder: Folder, warn: Callable[[str], 
         try:
             shared[program.files[name]] = received.find(name, program.files[name])
         except ExtraFileError:
-            warn(
-                f"This member has no copy of {name} from {job['proposer']}, so it cannot share that file. Each "
-                "participant needs it in the `files` folder under [learning] in node.toml."
+            template = (
+                "This member has no copy of {name} from {proposer}, so it cannot share that file. Each participant "
+                "needs it in the `files` folder under [learning] in node.toml."
             )
+            warn(Message.finding("shared-file-missing", template, name=name, proposer=job["proposer"]))
     stage(folder, program, None, shared)
 
 

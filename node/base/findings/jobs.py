@@ -25,6 +25,12 @@ DECLARED: Final = (
     Declaration("draft-spellings", Outcome.REPAIRS, "How a draft reads categories that differ only in case."),
     Declaration("draft-unlabelled", Outcome.DETAIL, "Training will exclude the rows that have no label."),
     Declaration("earlier-outputs-deleted", Outcome.REPAIRS, "The files of an earlier attempt to approve were deleted."),
+    Declaration(
+        "ids-spelled-alike",
+        Outcome.INFORMS,
+        "Two ids of a private job's unit differ only in case or leading zeros, and count as two persons. One row could "
+        "trigger this, so only the owner is told. If they are one person, write them alike.",
+    ),
     Declaration("job-device", Outcome.DETAIL, "The device on which the job runs at this member."),
     Declaration("job-footprint", Outcome.DETAIL, "A large job's disk space and traffic. The review's summary has it."),
     Declaration("job-on-dask", Outcome.INFORMS, "The job runs on this member's Dask cluster, which sees the rows."),
@@ -59,10 +65,20 @@ DECLARED: Final = (
         "or lower the learning rate.",
     ),
     Declaration(
+        "metric-direction-corrected",
+        Outcome.REPAIRS,
+        "An earlier release accepted the wrong direction for a job's metric. The job that continues it has the right one.",
+    ),
+    Declaration(
         "model-may-outgrow-limit",
         Outcome.INFORMS,
         "Open columns enlarge the model when the job starts. If it then exceeds `egress.values_max`, this member stays "
         "out of the job.",
+    ),
+    Declaration(
+        "optimizer-state-missing",
+        Outcome.STOPS,
+        "A continued job's server optimizer would start from zero. Fetch its state with `lepton model restore`.",
     ),
     Declaration(
         "partition-changed",
@@ -98,6 +114,17 @@ DECLARED: Final = (
         "scores-not-pooled",
         Outcome.DETAIL,
         "A job without secure aggregation cannot pool its metrics, so each member publishes a rounded score.",
+    ),
+    Declaration("setting-ignored", Outcome.REPAIRS, "A job file has a valid setting that this job cannot use."),
+    Declaration(
+        "setting-needs-upgrade",
+        Outcome.REPAIRS,
+        "The proposal omits a setting that the network's protocol version lacks. Run `lepton network upgrade` to use it.",
+    ),
+    Declaration(
+        "shared-file-missing",
+        Outcome.INFORMS,
+        "The member that continues a job lacks one of its shared files, so each participant needs its own copy.",
     ),
     Declaration("trees-may-suit", Outcome.DETAIL, "On a large table, `--model trees` is often more accurate."),
     Declaration(

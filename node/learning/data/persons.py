@@ -46,8 +46,14 @@ def with_persons(recipe: Recipe, rows: Rows, path: Path) -> Rows:
         (cells, numbers), source = read_cells(path, recipe.privacy_unit, rows), f"column {recipe.privacy_unit}, row"
     persons = _persons(cells, rows.kept, lambda index: f"{source} {numbers[index]}")
     notes = [
-        f"{source}s {numbers[first]} and {numbers[second]}: the ids differ only in case or leading zeros, and count as "
-        "two persons; if they are one, write them alike, or ε does not cover that person"
+        Message.finding(
+            "ids-spelled-alike",
+            "{source}s {first} and {second}: the ids differ only in case or leading zeros, and count as two persons; "
+            "if they are one, write them alike, or ε does not cover that person",
+            source=source,
+            first=numbers[first],
+            second=numbers[second],
+        )
         for first, second in _similar_rows(persons)
     ]
     persons = persons if rows.kept is None else persons.filter(pa.array(rows.kept))

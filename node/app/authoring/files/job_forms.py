@@ -7,6 +7,7 @@ from typing import Any, ClassVar, Final
 from node.app.authoring.files import tree_job
 from node.app.authoring.files.about_table import AboutTable
 from node.app.authoring.files.forecast_job import why_series_too_new
+from node.app.authoring.files.omissions import omitted
 from node.learning.script.environment import UNWRAPPED_SETTING, UNWRAPPED_SINCE
 from node.learning.spec.columns import CHECKBOX_SINCE, ZONE_SINCE, zones_of
 from node.learning.spec.families import TREES, Family, family_of
@@ -154,7 +155,7 @@ def without_zones(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any]
         "converted to UTC, and others are not. To record them, run `lepton network upgrade` and propose the job again."
     )
     older = [{name: value for name, value in column.items() if name != "zone"} for column in columns]
-    return {**recipe, "columns": older}, (note,)
+    return {**recipe, "columns": older}, (omitted(note),)
 
 
 def without_private_tuning(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
@@ -174,7 +175,7 @@ def without_private_tuning(recipe: dict[str, Any], protocol: int) -> tuple[dict[
         f"The network has protocol version {protocol}, so the job omits {' and '.join(removed)}, and may be less "
         "accurate. To avoid that, run `lepton network upgrade` and propose the job again."
     )
-    return {**recipe, "model": model, "training": training}, (note,)
+    return {**recipe, "model": model, "training": training}, (omitted(note),)
 
 
 def form_of(family: Family) -> JobForm:

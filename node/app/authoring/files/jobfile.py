@@ -25,6 +25,7 @@ from node.app.authoring.files.forecast_job import series_for_protocol
 from node.app.authoring.files.job_forms import advice_for_unknown, form_of
 from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.job_toml import read_toml
+from node.app.authoring.files.omissions import omitted
 from node.app.authoring.files.pooled_metrics import resolve_pooling
 from node.app.authoring.files.program_table import ProgramTable
 from node.app.authoring.files.script_features import require_selection_metric
@@ -212,11 +213,15 @@ class JobFile(StrictModel):
             is_file_valid = all(fault["loc"] and fault["loc"][0] in given for fault in error.errors())
             raise JobFileError(("" if is_file_valid else f"{file}: ") + explain_fields(cls, error)) from error
         if parsed.patience is not None and not JobSpec.from_json(parsed.recipe).holds_out:
-            warn(f"{file}: `patience` has no effect without validation rows; set held_out = true in [recipe]")
+            template = "{file}: `patience` has no effect without validation rows; set held_out = true in [recipe]"
+            warn(Message.finding("setting-ignored", template, file=file))
         if parsed.family.owns_loop and (warning := stale_warning(file, parsed.recipe)):
             warn(warning)
         if parsed.family.owns_loop and parsed.recipe.get("training", UNUSED_TRAINING) != UNUSED_TRAINING:
-            warn(f"{file}: [recipe.training] has no effect, because the program has its own training loop; remove it")
+            template = (
+                "{file}: [recipe.training] has no effect, because the program has its own training loop; remove it"
+            )
+            warn(Message.finding("setting-ignored", template, file=file))
         return parsed
 
     @property
@@ -324,7 +329,7 @@ class JobFile(StrictModel):
         if count < SECURE_MINIMUM or self.aggregation.rule != "fedavg":
             return ()
         if protocol < AGGREGATION_SINCE:
-            return (f"Updates are not masked, because secure aggregation {tables.UPGRADE}",)
+            return (omitted(f"Updates are not masked, because secure aggregation {tables.UPGRADE}"),)
         note = Message.finding(
             "masks-ruled-out",
             "updates are not masked, because the job has {setting}. Each participant must accept that to approve it",

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from node.app.authoring.files.omissions import omitted
 from node.base.messages import Message
 from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.learning.spec.job import JobSpec
@@ -29,7 +30,9 @@ def resolve_pooling(names: Sequence[str], terms: JobTerms, secure: bool, protoco
 
 def upgrade_note() -> str:
     """The note for a network whose protocol lacks the term."""
-    return _off_because(f"it needs protocol version {POOLING_SINCE} (to adopt it, run: lepton network upgrade)")
+    return omitted(
+        _off_because(f"it needs protocol version {POOLING_SINCE} (to adopt it, run: lepton network upgrade)")
+    )
 
 
 def _off_because(cause: str) -> str:

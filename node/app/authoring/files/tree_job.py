@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from difflib import get_close_matches
 from typing import Any, Final
 
+from node.app.authoring.files.omissions import omitted
 from node.learning.spec.columns import CLASSES_MIN
 from node.learning.spec.families import ESTIMATORS_MAX
 from node.learning.spec.open_categories import limits_of
@@ -94,7 +95,9 @@ def for_protocol(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any],
         f"The network has protocol version {protocol}, so the job uses `version = 1`, in which a member adds at most "
         "64 categories to a column. To keep up to 255, run `lepton network upgrade` and propose the job again."
     )
-    return {**recipe, "model": {name: value for name, value in recipe["model"].items() if name != "version"}}, (note,)
+    return {**recipe, "model": {name: value for name, value in recipe["model"].items() if name != "version"}}, (
+        omitted(note),
+    )
 
 
 def why_too_new(trees: Trees, protocol: int) -> str:
