@@ -67,7 +67,7 @@ DECLARED: Final = (
     Declaration(
         "metric-direction-corrected",
         Outcome.REPAIRS,
-        "An earlier release accepted the wrong direction for a job's metric. The job that continues it has the right one.",
+        "An earlier release accepted the wrong direction for a job's metric. Its continuation has the right one.",
     ),
     Declaration(
         "model-may-outgrow-limit",
@@ -119,7 +119,7 @@ DECLARED: Final = (
     Declaration(
         "setting-needs-upgrade",
         Outcome.REPAIRS,
-        "The proposal omits a setting that the network's protocol version lacks. Run `lepton network upgrade` to use it.",
+        "The proposal omits a setting that the network's protocol version lacks. Run `lepton network upgrade`.",
     ),
     Declaration(
         "shared-file-missing",
