@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 from pyarrow import csv, parquet
 
 from node.base.atomic_files import atomic_write
+from node.base.messages import Message
 from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS
 from node.tables.errors import TableError
 from node.tables.formulas import escape_formulas
@@ -83,9 +84,12 @@ class _CsvWriter(TableWriter):
 
     @property
     def notes(self) -> tuple[str, ...]:
-        note = (
-            f"Put an apostrophe before {self._escaped:,} {'cell' if self._escaped == 1 else 'cells'} that a "
-            "spreadsheet would evaluate as a formula. Lepton removes it when reading; .xlsx and .parquet need none."
+        note = Message.finding(
+            "formulas-escaped",
+            "Put an apostrophe before {count:,} {cells} that a spreadsheet would evaluate as a formula. Lepton removes "
+            "it when reading; .xlsx and .parquet need none.",
+            count=self._escaped,
+            cells="cell" if self._escaped == 1 else "cells",
         )
         return (note,) if self._escaped else ()
 

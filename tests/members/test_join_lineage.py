@@ -210,7 +210,9 @@ async def test_study_on_a_join_is_reviewed_audited_and_refreshed_by_its_sources(
         await member.data.join("persons", "visits", on=ON, name="cohort", purpose="tests")
         await member.data.remove("visits")
         study = (await net.propose(EXACT, owners=("m1",))).hex()
-        await member.studies.approve(study, data_set="cohort", accept_exact=True, follow=True)
+        await member.studies.approve(
+            study, data_set="cohort", accept_exact=True, follow=True, accept=["levels-published"]
+        )
 
         for warnings in (notes, questions[-1].review.warnings):
             assert named(warnings, "source-purpose-differs", "registered") == ["billing", "care"]
@@ -353,7 +355,9 @@ async def test_following_continues_after_a_replacement_and_a_stop_ends_the_pendi
         await add(member, "visits", VISITS)
         await member.data.join("persons", "visits", on=ON, name="cohort")
         study = (await net.propose(EXACT)).hex()
-        await member.studies.approve(study, data_set="cohort", accept_exact=True, follow=True)
+        await member.studies.approve(
+            study, data_set="cohort", accept_exact=True, follow=True, accept=["levels-published"]
+        )
         await add(member, "visits", VISITS + FIRST_PERSON)
         await member.data.rebuild()
         await member.data.exclude("persons", column="id", ids=[3])

@@ -9,10 +9,12 @@ from pyarrow import csv, parquet
 from typer.testing import CliRunner
 
 from node.base.errors import ExplainedError
+from node.base.messages import has_code
 from node.cli.main import lepton
 from node.testing.cluster import Cluster
 from tests.members.test_opt_out import owner
 from tests.members.test_opt_out_elsewhere import share_held_keys
+from tests.members.test_privacy_budgets import ROWS, job_of, propose
 from tests.tools.sharing import add_rows, held_vault
 from tests.tools.workbooks import write_sheet
 from tests.unit.api.test_thresholds import train
@@ -132,3 +134,15 @@ async def test_hidden_rows_are_stored_only_by_choice(tmp_path):
             await member.data.add(file, "rows", label="Rows", purpose="tests", read_as=[choice])
             (stored,) = (await member.data.extract("rows", tmp_path / choice)).files
             assert parquet.read_table(stored)["patient"].to_pylist() == [f"P{at}" for at in range(first, 8)]
+
+
+async def test_a_hidden_row_does_not_stop_the_approval_of_a_private_job():
+    async with Cluster(2, network="memory") as cluster, owner(cluster["m1"]) as member:
+        sheet = [line.split(",") for line in ROWS.splitlines()]
+        write_sheet(cluster["m1"].folder.root / "rows.xlsx", sheet, hidden=range(2, 5))
+        job = await propose(cluster, epsilon=4)
+
+        outcome = await member.jobs.approve(job, "rows.xlsx")
+
+        assert [note.fields["count"] for note in outcome.notes if has_code(note, "hidden-rows-skipped")] == ["3"]
+        assert job_of(cluster, job).approvals[0].rows == len(sheet) - 1 - 3

@@ -74,8 +74,10 @@ async def add_snapshot(
     table = TableSource("the query's result", stream.kind, stream.plain_bytes, snapshot.file.open)
     await run_in_thread(lambda: check_header(session, table, new.name, header_hints(accept_header)))
     require_none(description_problems(new.label, new.purpose, published_columns(stream.columns)))
-    for note in (*snapshot.notes, *size_warning(stream.plain_bytes)):
-        session.report(note)
+    for note in snapshot.notes:
+        session.say(Message.finding("query-adjusted", "{note}", note=note))
+    for note in size_warning(stream.plain_bytes):
+        session.say(note)
     if new.schema is not None:
         checked = await check(session, table, new.schema, None, _EXAMPLES, (), in_rows)
         if new.inherits_schema:

@@ -51,6 +51,11 @@ DECLARED: Final = (
         "type.",
     ),
     Declaration(
+        "formulas-escaped",
+        Outcome.REPAIRS,
+        "In a CSV file that Lepton writes, text that looks like a formula gets an apostrophe.",
+    ),
+    Declaration(
         "formulas-uncalculated",
         Outcome.STOPS,
         "A workbook's formulas have the result 0, and were probably never calculated. Open it in a spreadsheet "
@@ -144,6 +149,11 @@ DECLARED: Final = (
         "qualtrics-header",
         Outcome.REPAIRS,
         "The question texts and import ids below the header of a Qualtrics export are not read as rows.",
+    ),
+    Declaration(
+        "query-adjusted",
+        Outcome.REPAIRS,
+        "How a query was run, or how its values are stored, such as a zero date as a missing value.",
     ),
     Declaration(
         "quotes-escaped",

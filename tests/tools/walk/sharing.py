@@ -263,7 +263,8 @@ class SharingStory:
         shell.run(OWNER, "data", "revoke", self._granted[:16], "--why", why, prints=["cannot be recalled"])
         shell.run(OWNER, "data", "requests", prints=["revoked", why])
         version = ("--label", "Patients with chest pain", "--purpose", "heart research", "--yes")
-        shell.run(OWNER, "data", "add", "held_out/cleveland.csv", "--name", "patients", *version)
+        no_schema = ("--accept", "schema-dropped")
+        shell.run(OWNER, "data", "add", "held_out/cleveland.csv", "--name", "patients", *version, *no_schema)
         shell.run(
             PARTNER, "data", "fetch", f"{OWNER}/patients", "--version", "2", "--yes",
             refused=True, prints=["has no valid permission"],
