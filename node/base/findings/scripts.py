@@ -143,7 +143,7 @@ DECLARED: Final = (
     Declaration(
         "round-result",
         Outcome.INFORMS,
-        "A round's sum has outgrown its range, or its pooled scores are missing or not comparable with earlier ones.",
+        "A round's sum has outgrown its range, or its pooled scores are not comparable with earlier ones.",
     ),
     Declaration(
         "score-not-repeated",
@@ -184,6 +184,11 @@ DECLARED: Final = (
         "simulated-selection",
         Outcome.DETAIL,
         "A simulation selects its model as a job would, by the scores that sites publish, so it may not be the best.",
+    ),
+    Declaration(
+        "too-few-to-pool",
+        Outcome.DETAIL,
+        "The members have too few validation examples for a pooled score, so the job's result is its last model.",
     ),
     Declaration(
         "validation-part-scored",

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from node.base.messages import Message, has_code, recognize
+from node.base.messages import Message, has_code, is_detail, recognize
 from node.base.ml.precision import CLIPPED_CODE
 from node.base.types import Digest, OrgId
 from node.engine.training.activities import ACTIVITIES
@@ -14,7 +14,9 @@ RESULT_CODE = "round-result"
 
 
 def result_warning(training_round: int, note: str) -> str:
-    """An algorithm's note on the result of a round, as a warning."""
+    """An algorithm's note on the result of a round, as a warning unless it is a detail."""
+    if is_detail(note):
+        return Message(f"Round {training_round}: ", note)
     return Message.finding(RESULT_CODE, "Round {round}: {note}", round=training_round, note=note)
 
 

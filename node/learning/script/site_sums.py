@@ -45,6 +45,8 @@ class SiteSums:
     """Set if the script builds other initial parameters from the totals than from its local values."""
     _local_parameters: Mapping[str, str] = field(default_factory=dict)
     """The digests of the latter."""
+    _local_notes: tuple[str, ...] = ()
+    """The `notes` that the approval has seen, with the local values."""
     _plan: Plan = field(default_factory=Plan)
     _collector: Collector | None = None
 
@@ -55,7 +57,7 @@ class SiteSums:
 
     def round_warnings(self, *, is_continued: bool) -> list[str]:
         """What only the totals can show, and the approval has therefore missed."""
-        warnings = list(self.notes) if self.totals else []
+        warnings = [note for note in self.notes if note not in self._local_notes]
         # A continued job starts from trained values.
         if self.parameter_warning and not is_continued:
             warnings.append(self.parameter_warning)
@@ -124,6 +126,8 @@ class SiteSums:
             names = [name for name in compared if _differs(own[name], drafted.get_tensor(name))]
         if names:
             self.notes = (_buffer_warning(names, is_private=config.get(PRIVACY_SETTING) is not None),)
+        if not self.totals:
+            self._local_notes = self.notes
 
     def check_parameters(self, process: ScriptProcess | ScriptRanks) -> None:
         """Notice a parameter that depends on a sum, which the draft's made-up totals can miss."""

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+from node.base.messages import Message
 from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.base.ml.pooling import Pooling
 from node.base.ml.ports import Learner, LearnerError
@@ -120,9 +121,13 @@ class PooledFedAvg(FedAvg):
     def _notes(self, before: PooledScores, after: PooledScores) -> Iterator[str]:
         for metric, count in after.examples.items():
             if count < REPORTED_ROWS_MIN <= before.examples.get(metric, REPORTED_ROWS_MIN):
-                yield (
-                    f"The members send no scores for {metric}: together they have it for {count} validation examples, "
-                    f"and a weighted mean needs {REPORTED_ROWS_MIN}."
+                yield Message.finding(
+                    "too-few-to-pool",
+                    "The members send no scores for {metric}: together they have it for {count} validation examples, "
+                    "and a weighted mean needs {least}.",
+                    metric=metric,
+                    count=count,
+                    least=REPORTED_ROWS_MIN,
                 )
         metric = self._selection.name
         earlier, now = before.examples.get(metric), after.examples[metric]
