@@ -40,6 +40,7 @@ from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.buffers.views import Buffer
 from node.base.extras import optional_imports
+from node.base.findings.acceptance import require_accepted
 from node.base.read_hints import code_hints
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport
@@ -47,6 +48,7 @@ from node.learning.spec.coefficients import Equation, equations_of
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import family_of_model, open_model
+from node.learning.spec.shared_tables import untrained_layers_findings
 
 with optional_imports("numpy"):
     from node.learning.spec.forest_codec import decode_forest
@@ -241,8 +243,8 @@ class Models:
             report = partial(report_on, interval=None if recipe.naive is None else interval or USUAL_LEVEL)
             if family_of_model(content).runs_program:
                 local = local_tensors(path, content, self._session.say)
-                if local == b"" and excluded_tensors(content):
-                    self._session.say("the script's excluded layers are untrained: this member has none for this model")
+                if local == b"":
+                    require_accepted(untrained_layers_findings(excluded_tensors(content)))
                 learner = local_learner(self._session.folder, environment=environment)
                 report = partial(one_shot.report_on, learner, local=local)
             result = report(content, source, split, read_as=hints, since=start, with_traces=out is not None)

@@ -85,7 +85,8 @@ def local_tensors(path: Path, model_file: Buffer, warn: Callable[[str], None]) -
     if (local := local_beside(path)) and (missed := missed_rounds(path)) and excluded_tensors(model_file):
         rounds = f"rounds {missed[0]} to {missed[-1]}" if missed[1:] else f"round {missed[0]}"
         warn(
-            Message.of(
+            Message.finding(
+                "excluded-layers-stale",
                 "this member missed {rounds}, so its excluded layers are older than the rest of this model and may "
                 "not fit it. Compare it with a round that this member trained: {lepton model evaluate} JOB/ROUND",
                 rounds=rounds,

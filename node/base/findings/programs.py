@@ -51,6 +51,11 @@ DECLARED: Final = (
         "and its approval of an evaluation stops.",
     ),
     Declaration(
+        "excluded-layers-stale",
+        Outcome.INFORMS,
+        "This member missed the model's last rounds, so its excluded layers are older than the shared ones.",
+    ),
+    Declaration(
         "excluded-layers-untrained",
         Outcome.STOPS,
         "This member has not trained the script's excluded layers, so its score would not be the trained model's. "

@@ -1,7 +1,7 @@
 """The backend of an evaluation job's worker. It scores with the model's own backend, and cannot train."""
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
@@ -18,8 +18,6 @@ from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.ranges import outside_recipe
 from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows
-from node.learning.script.layout import Layout
-from node.learning.spec.class_lists import class_findings
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing
@@ -116,7 +114,10 @@ def _notes(recipe: Recipe, rows: Rows, scored: Rows) -> list[str]:
         unused = rows.count - scored.count
         notes.append(Message.finding("examples-not-scored", template, scored=scored.count, unused=unused))
     if recipe.family.is_resident:
-        notes += _script_findings(Layout.in_source(source))
+        # Imported lazily: loads torch.
+        from node.learning.script.scoring_findings import scoring_findings
+
+        notes += scoring_findings(source)
     # With fewer examples in all, the approval stops for that.
     if recipe.is_classification and scored.labels is not None and scored.count >= REPORTED_ROWS_MIN:
         _, counts = np.unique(scored.labels, return_counts=True)
@@ -127,40 +128,3 @@ def _notes(recipe: Recipe, rows: Rows, scored: Rows) -> list[str]:
             )
             notes.append(Message.finding("few-scored-in-class", template, minimum=REPORTED_CLASS_ROWS_MIN))
     return notes
-
-
-def _script_findings(layout: Layout) -> Iterator[str]:
-    """Why the running script may not score the model as it was trained."""
-    # Imported lazily: these load torch.
-    from node.learning.program.loader import format_names
-    from node.learning.script.program import site
-
-    yield from class_findings(site.class_difference)
-    if layout.excluded and not site.local:
-        template = (
-            "the script's excluded layers are untrained here, so the score would not be the trained model's: {names}"
-        )
-        yield Message.finding("excluded-layers-untrained", template, names=format_names(layout.excluded))
-    if site.keeps_modules and not site.kept:
-        template = (
-            "the modules in the script's `keep` are untrained here. If `evaluate` uses them, the score would not be "
-            "the trained model's"
-        )
-        yield Message.finding("kept-modules-untrained", template)
-    elif site.keeps_modules:
-        template = (
-            "the modules in the script's `keep` are those of this member's last round, which may be later than the "
-            "model's"
-        )
-        yield Message.finding("kept-modules-unmatched", template)
-    if site.untrained:
-        template = (
-            "the model file lacks {names}, which `evaluate` uses. If training changes that, the score would not be the "
-            "trained model's"
-        )
-        yield Message.finding("state-not-in-file", template, names=format_names(site.untrained))
-    buffers = [name for name in layout.unaveraged if name not in layout.from_sums]
-    names = [name for name in buffers if not name.endswith("num_batches_tracked")]
-    if names and not site.local:
-        template = "the model file lacks the buffers {names}, so they have the values that the script gives them"
-        yield Message.finding("buffers-not-in-file", template, names=format_names(names))

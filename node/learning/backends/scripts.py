@@ -20,6 +20,7 @@ from node.learning.data.streaming import StreamedRows
 from node.learning.program.loader import variables_of
 from node.learning.script.environment import ScriptError
 from node.learning.script.program import ScriptProgram, site, stop
+from node.learning.script.scoring_findings import scoring_findings
 from node.learning.spec.class_lists import class_findings
 from node.learning.spec.families import Feature
 from node.learning.spec.modelfile import open_model
@@ -124,10 +125,11 @@ class ScriptBackend(NetworkBackend):
             return rows
         if (own := rows.examples.own_split()) is None or not own.any():
             raise LearnerError("The job evaluates nothing. Pass `evaluate` to lepton.rounds, and keep held_out = true.")
-        for finding in class_findings(site.class_difference):
+        assert isinstance(recipe.model, Program), "a script is a program"
+        for finding in scoring_findings(recipe.model.source):
             note(finding)
         # A script that knows of evaluations may validate on its training examples too.
-        knows_evaluations = isinstance(recipe.model, Program) and "is_evaluation" in recipe.model.source
+        knows_evaluations = "is_evaluation" in recipe.model.source
         if not own.all() and not knows_evaluations:
             template = "the script evaluates only the part of this data that it uses for validation"
             note(Message.finding("validation-part-scored", template))

@@ -68,6 +68,14 @@ def exported_layers_findings(names: Sequence[str], owner: str = "this member") -
     return [Message.finding("excluded-layers-exported", template, names=listed_layers(names), owner=owner)]
 
 
+def untrained_layers_findings(names: Sequence[str]) -> list[str]:
+    """The finding for a score at a member that has not trained these excluded tensors."""
+    if not names:
+        return []
+    template = "the script's excluded layers are untrained here, so the score would not be the trained model's: {names}"
+    return [Message.finding("excluded-layers-untrained", template, names=listed_layers(names))]
+
+
 def listed_layers(names: Sequence[str]) -> str:
     """The first names, for a message. The proposer has chosen them."""
     more = len(names) - _LAYERS_SHOWN_MAX
