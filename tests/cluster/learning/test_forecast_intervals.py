@@ -10,6 +10,7 @@ import pytest
 from sklearn.metrics import r2_score, roc_auc_score
 from typer.testing import CliRunner
 
+from node.base.messages import has_code
 from node.cli.main import lepton
 from node.learning.evaluation.predict import predict
 
@@ -51,6 +52,8 @@ def folder(tmp_path_factory):
         patch.chdir(folder)
         write("log.csv", walks(0, 8, 300))
         run(*f"job new log.csv --label y --group sensor --time time --horizon {HORIZON} --model trees".split())
+        # On a random walk, the rule would often replace the model, whose own forecasts these tests check.
+        Path("job.toml").write_text(Path("job.toml").read_text().replace("fallback = true", "fallback = false"))
         run("simulate", "job.toml", "--data", "log.csv", "--sites", 2, "--rounds", 15, "--out", "model.safetensors")
     return folder
 
@@ -127,13 +130,13 @@ def test_evaluation_says_why_a_constant_label_has_no_r_squared():
 
 
 @pytest.mark.parametrize(("factor", "is_suspect"), [(1000, False), (0.01, False), (0.00001, True)])
-def test_only_a_label_near_the_smallest_unit_gets_a_warning_about_its_unit(factor, is_suspect):
+def test_only_a_label_near_the_smallest_unit_is_suspected_of_another_unit(factor, is_suspect):
     write("later.csv", factor * walks(6, 4, 100))
     notes = []
 
     predict(Path("model.safetensors").read_bytes(), Path("later.csv"), notes.append, future=True)
 
-    assert any("check their unit" in note for note in notes) == is_suspect
+    assert any(has_code(note, "out-of-range") for note in notes) == is_suspect
 
 
 def test_short_series_get_no_interval():
@@ -148,7 +151,7 @@ def test_short_series_get_no_interval():
 def test_private_forecast_scores_only_rows_that_have_a_start():
     write("persons.csv", walks(6, 60, 40)[::2])
     options = "--label y --group sensor --time time --horizon 4 --epsilon 8 --naive last --smallest-unit 1"
-    run("job", "new", "persons.csv", *options.split(), "--out", "private.toml")
+    run("job", "new", "persons.csv", *options.split(), "--out", "private.toml", "--accept", "ranges-from-rows")
     run("simulate", "private.toml", "--data", "persons.csv", "--sites", 2, "--out", "private.safetensors")
 
     report = json.loads(run("model", "evaluate", "--model", "private.safetensors", "--data", "persons.csv", "--json"))

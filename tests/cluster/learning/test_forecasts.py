@@ -215,14 +215,22 @@ def test_classifier_is_compared_by_auc(train):
 @pytest.mark.tier("release")
 @pytest.mark.parametrize("command", ["predict", "evaluate"])
 @pytest.mark.parametrize(("hours", "is_short"), [(24, True), (25, False)])
-def test_short_log_gets_a_warning(log, train, command, hours, is_short):
+def test_short_series_gets_a_note(log, train, command, hours, is_short):
     train(log, 1)
     write([row for row in log if row["sensor"] == "a" or row["time"] < START + timedelta(hours=hours)])
 
-    output = run("model", command, *MODEL).output
+    output = run("model", command, *MODEL, "--verbose").output
 
     assert ("too short in 1 of 2 groups" in output) == is_short
     assert ("'<b>'" in output) == (is_short and command == "predict")
+
+
+def test_log_without_history_stops(log, train):
+    train(log, 1)
+    write([row for row in log if row["time"] < START + timedelta(hours=2)])
+
+    assert "--accept log-too-short" in refusal("model", "predict", *MODEL, "--out", "out.csv")
+    assert not Path("out.csv").exists()
 
 
 @pytest.mark.parametrize(("first", "last", "is_noted"), [(1, 20, False), (40, 88, True), (40, 89, False)])

@@ -117,7 +117,9 @@ def test_forecast_options_reach_the_job_file(run, tmp_path):
     lines = (f"{row // 50},{row % 50},{row % 7}.5,{row % 11}.5,{row % 13}.5\n" for row in range(200))
     (tmp_path / "log.csv").write_text("shop,week,price,rain,sold\n" + "".join(lines))
 
-    result = run("job new log.csv --label sold --group shop --time week --horizon 2 --known price --model trees")
+    result = run(
+        "job new log.csv --label sold --group shop --time week --horizon 2 --known price --model trees --verbose"
+    )
 
     recipe = tomllib.loads((tmp_path / "job.toml").read_text())["recipe"]
     assert (recipe["group"], recipe["time"], recipe["horizon"]) == ("shop", "week", 2)

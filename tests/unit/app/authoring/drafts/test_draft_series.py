@@ -349,8 +349,8 @@ def test_draft_with_a_rule_can_be_proposed_before_protocol_7(draft, tmp_path, ep
 
 
 @pytest.mark.tier("release")
-@pytest.mark.parametrize("protocol", [6, 7])
-def test_task_says_if_it_uses_the_earlier_forecast(draft, tmp_path, protocol):
+@pytest.mark.parametrize(("protocol", "ignored"), [(6, ["naive"]), (7, ["fallback"]), (8, [])])
+def test_task_says_if_it_uses_the_earlier_forecast(draft, tmp_path, protocol, ignored):
     draft(log(HOURS[:100], 2), **FORECAST)
     task = tmp_path / "task.toml"
     task.write_text('name = "Fit"\nprogram = "train"\nfiles = ["job.toml", "log.csv"]\nsplit = 1\n')
@@ -358,4 +358,4 @@ def test_task_says_if_it_uses_the_earlier_forecast(draft, tmp_path, protocol):
 
     prepare(tmp_path, task, read_task_file(task), {}, protocol=protocol, warn=warnings.append)
 
-    assert ["It ignores `naive`" in warning for warning in warnings] == [True] * (protocol == 6)
+    assert [warning.partition("ignores `")[2].partition("`")[0] for warning in warnings] == ignored
