@@ -83,12 +83,23 @@ def unit_notes(column: PersonColumn | None, *, is_draft: bool = False) -> tuple[
     """
     if column is None:
         return ()
+    if is_draft and not column.is_guess:
+        finding = Message.finding(
+            "study-needs-unit",
+            "this study's ε would protect one row, not one person, but column {column} has only {persons:,} ids in "
+            "{rows:,} rows. To protect persons, pass {unit}",
+            column=column.name,
+            persons=column.persons,
+            rows=column.rows,
+            unit=Message.remedy("unit", column.name),
+        )
+        return (finding,)
     purpose = Message.note("to-protect-persons", "To protect persons")
     if column.is_guess:
         purpose = Message.note("if-ids-are-persons", "If they identify persons")
     return (
         Message.finding(
-            "study-needs-unit" if is_draft and not column.is_guess else "study-protects-rows",
+            "study-protects-rows",
             "this study's ε protects one row, not one person, but column {column} has only {persons:,} ids in "
             "{rows:,} rows. {purpose}, draft it with: {lepton study new} --unit {unit}",
             column=column.name,
