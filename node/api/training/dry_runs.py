@@ -12,7 +12,7 @@ from node.app.authoring.files.jobfile import JobFile
 from node.app.jobs.terms import site_argument_notes
 from node.app.tasks.allowlist import command_notes, local_learner
 from node.base.findings.acceptance import require_accepted
-from node.base.ml.precision import as_prediction, zeros_warnings
+from node.base.ml.precision import with_clipping_stop, zeros_warnings
 from node.base.read_hints import describe_inapplicable
 from node.engine.training.algorithms.averaging_check import averaging_warnings
 from node.learning.evaluation.dry_run import Trial, try_job
@@ -66,7 +66,7 @@ async def dry_run(
                 )
             )
     if limit is not None:
-        trial = replace(trial, notes=tuple(map(as_prediction, trial.notes)))
+        trial = replace(trial, notes=with_clipping_stop(trial.notes, trial.precision, limit))
     warnings = await run_in_thread(lambda: averaging_warnings(trial.statistics))
     proposal = job.check(file)
     bits = proposal.bits_for(trial.update_values)

@@ -61,8 +61,8 @@ DECLARED: Final = (
     Declaration(
         "max-update-too-low",
         Outcome.STOPS,
-        "`job check` found changes above `max_update`, which a secure or private job would clip. Raise `max_update`, "
-        "or lower the learning rate.",
+        "`job check` found changes far above `max_update`, or many, which a secure or private job would clip. Raise "
+        "`max_update`, or lower the learning rate.",
     ),
     Declaration(
         "metric-direction-corrected",

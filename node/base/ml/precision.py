@@ -21,6 +21,9 @@ STEP_BITS: Final = 21
 """The scale's step is 2^-21 times `max_update` rounded up to a power of two."""
 UNDERFLOW_SHARE: Final = 0.5
 """Underflow is reported if more than this share of a tensor's changed values are below one step. A few always are."""
+HEAVY_PEAK_RATIO: Final = 2
+HEAVY_CLIPPED_SHARE: Final = 0.1
+"""Below both, a few values merely take one more round to get where they would have been."""
 CLIPPED_CODE: Final = "update-clipped"
 POWER_OF_TWO_MAX: Final = 2**19
 """The largest one that `max_update` can be."""
@@ -96,11 +99,17 @@ def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tup
     return tuple(notes)
 
 
-def as_prediction(note: str) -> str:
-    """In a dry run with a `max_update`, clipping stops the check. In a running job, a round cannot wait."""
-    if not has_code(note, CLIPPED_CODE):
-        return note
-    return Message.finding("max-update-too-low", "{clipping}", clipping=without_label(note))
+def with_clipping_stop(notes: Sequence[str], report: Sequence[TensorPrecision], max_update: float) -> tuple[str, ...]:
+    """A dry run's notes, in which heavy clipping stops the check. In a running job, a round cannot wait."""
+    is_heavy = any(
+        tensor.peak > HEAVY_PEAK_RATIO * max_update or tensor.clipped > HEAVY_CLIPPED_SHARE * tensor.changed
+        for tensor in report
+    )
+    if not is_heavy:
+        return tuple(notes)
+    clipping = [without_label(note) for note in notes if has_code(note, CLIPPED_CODE)]
+    stops = [Message.finding("max-update-too-low", "{clipping}", clipping=text) for text in clipping]
+    return (*stops, *(note for note in notes if not has_code(note, CLIPPED_CODE)))
 
 
 def range_warnings(report: Sequence[TensorPrecision], limit: float, *, is_first_round: bool) -> list[str]:

@@ -1,9 +1,10 @@
 """The local report on clipping and underflow."""
 
 import numpy as np
+import pytest
 
 from node.base.ml.normalization import NormLayer
-from node.base.ml.precision import precision_notes, precision_report
+from node.base.ml.precision import TensorPrecision, precision_notes, precision_report, with_clipping_stop
 
 TENSORS = {
     "fine": [0.1, -3.0, 1e-9, 0.0],
@@ -47,3 +48,15 @@ def test_a_bias_underflows_only_if_its_weight_does_not_learn():
     report = precision_report(np.zeros_like(new), new, [(name, 1) for name in changes], 4.0)
 
     assert [tensor.name for tensor in report] == ["b.weight", "b.bias", "c.bias"]
+
+
+@pytest.mark.parametrize(
+    ("clipped", "peak", "code"),
+    [(2, 5.2, "update-clipped"), (2, 9.0, "max-update-too-low"), (500, 5.2, "max-update-too-low")],
+)
+def test_only_heavy_clipping_stops_a_check(clipped, peak, code):
+    report = [TensorPrecision("decoder.bias", 2_001, clipped, 0, peak)]
+
+    (note,) = with_clipping_stop(precision_notes(report, 4), report, 4)
+
+    assert note.code == code
