@@ -16,6 +16,7 @@ from node.api.shapes import Job, JobSummary, Outputs, Status
 from node.api.training.files import fetch_shared_files
 from node.api.training.outputs import delete_outputs, list_outputs
 from node.api.training.queue_notices import with_queue_notices
+from node.app.authoring.files.forecast_job import with_series_defaults
 from node.app.authoring.files.jobfile import JobFile, terms_from_file
 from node.app.authoring.files.protection_tables import UPGRADE
 from node.app.folder.program_files import job_logs
@@ -213,6 +214,7 @@ class Jobs:
 
         file = Path(file)
         job = JobFile.read(file, warn=self._session.report, rounds=rounds)
+        job = job.model_copy(update={"recipe": with_series_defaults(job.recipe)})
         terms, proposal = job.terms(file), job.check(file)
         hints = (*read_as, *code_hints(missing, real))
         trial = await dry_run(

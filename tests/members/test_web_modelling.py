@@ -350,6 +350,20 @@ async def test_a_failed_prediction_keeps_the_model_the_file_and_the_options(tmp_
             assert "the upload has expired" in (await ann.open(form, [*fields, ("upload@", token)]))[2]
 
 
+async def test_a_prediction_in_another_unit_offers_a_checkbox(tmp_path):
+    async with member_with_rows(tmp_path) as (cluster, _, _, ann):
+        job, form = await trained(cluster, job_file(tmp_path)), "/do/models.predict_here"
+        months = "age\n" + "".join(f"{12 * years}\n" for years in range(20, 80))
+        fields = [("model", job), ("upload@", await upload(ann, "months.csv", months))]
+
+        status, _, page = await ann.open(form, fields)
+        accepted = (await ann.open(form, [*fields, ("accept[]", "out-of-range:age"), ("accept[lines]", "")]))[2]
+
+        assert status == 422
+        assert '<input type="checkbox" name="accept[]" value="out-of-range:age">' in page
+        assert "60 predictions for months.csv" in accepted
+
+
 async def test_only_an_admin_scores_a_data_set_through_the_http_api(tmp_path):
     async with member_with_rows(tmp_path) as (cluster, login, _, _):
         job, users = await trained(cluster, job_file(tmp_path)), Users(cluster["m1"].folder)

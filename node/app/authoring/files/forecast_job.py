@@ -30,7 +30,7 @@ def series_for_protocol(
 ) -> tuple[dict[str, Any], tuple[str, ...]]:
     """A job file's recipe with the protocol's defaults and without later settings, and a note on what that costs."""
     if protocol >= FALLBACK_SINCE:
-        return _with_defaults(recipe), ()
+        return with_series_defaults(recipe), ()
     older = {name: value for name, value in recipe.items() if name != "fold_groups"}
     history = recipe.get("history")
     if not isinstance(history, dict):
@@ -46,8 +46,8 @@ def series_for_protocol(
     return older, (note,)
 
 
-def _with_defaults(recipe: dict[str, Any]) -> dict[str, Any]:
-    """A stored recipe without these fields must keep its meaning, so `Recipe` cannot have these defaults."""
+def with_series_defaults(recipe: dict[str, Any]) -> dict[str, Any]:
+    """Add the defaults of new jobs. `Recipe` cannot have them, because stored recipes must keep their meaning."""
     if "group" in recipe:
         recipe = {"fold_groups": True, **recipe}
     history = recipe.get("history")
