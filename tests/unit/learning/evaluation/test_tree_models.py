@@ -10,6 +10,7 @@ from sklearn import metrics
 from typer.testing import CliRunner
 
 from node.api.training.validation import validate_file
+from node.base.findings.acceptance import FindingError, require_accepted
 from node.base.ml.ports import LearnerError
 from node.cli.main import lepton
 from node.learning.evaluation.predict import columns_of, predict
@@ -80,13 +81,14 @@ def test_unseen_and_rare_categories_are_reported_as_missing(tmp_path, is_open):
 
 
 @pytest.mark.parametrize(
-    ("values", "message"), [([1e39], "row 1: the magnitude exceeds"), ([900.0] * 30, "most values")]
+    ("values", "error", "message"),
+    [([1e39], LearnerError, "row 1: the magnitude exceeds"), ([900.0] * 30, FindingError, "most values")],
 )
-def test_values_out_of_range_are_rejected(tmp_path, values, message):
+def test_values_out_of_range_are_rejected(tmp_path, values, error, message):
     write_rows(tmp_path / "rows.csv", file := random_model_file(), 30, x=values)
 
-    with pytest.raises(LearnerError, match=message):
-        predict(file, tmp_path / "rows.csv")
+    with pytest.raises(error, match=message):
+        predict(file, tmp_path / "rows.csv", lambda note: require_accepted([note]))
 
 
 @pytest.mark.parametrize("task", LABELS)
