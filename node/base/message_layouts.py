@@ -41,9 +41,13 @@ def layout_of(text: str) -> Any:
     return [text.kind, text.name, *map(layout_of, text.parts)]
 
 
-def layouts_of(document: object) -> list[dict[str, Any]]:
+def layouts_of(document: object, *, only_warnings: bool = False) -> list[dict[str, Any]]:
     """What `with_layouts` needs to restore the messages of a document that is sent as JSON."""
-    return [{"path": path, "layout": layout_of(message)} for path, message in messages_in(document)]
+    layouts = []
+    for path, message in messages_in(document):
+        if not only_warnings or any(finding.kind == "warning" for finding in message.findings):
+            layouts.append({"path": path, "layout": layout_of(message)})
+    return layouts
 
 
 def with_layouts(document: T, layouts: object) -> T:

@@ -51,12 +51,20 @@ def write_frame(stream: BinaryIO, header: Mapping[str, Any], parts: Sequence["Re
 
 
 def encode_header(header: dict[str, Any]) -> bytes:
-    """A header as JSON, with the layouts of its messages if there is room for them."""
-    if layouts := layouts_of(header):
-        text = json.dumps({**header, LAYOUTS: layouts}, separators=(",", ":")).encode()
-        if len(text) <= HEADER_BYTES_MAX:
-            return text
-    return json.dumps(header).encode()
+    """A header as JSON, with the layouts of its messages if there is room for them.
+
+    Those of warnings are never left out, because a finding without its code would not stop anything.
+    """
+    text = _with_layouts(header, layouts_of(header))
+    if len(text) > HEADER_BYTES_MAX:
+        return _with_layouts(header, layouts_of(header, only_warnings=True))
+    return text
+
+
+def _with_layouts(header: dict[str, Any], layouts: list[dict[str, Any]]) -> bytes:
+    if not layouts:
+        return json.dumps(header).encode()
+    return json.dumps({**header, LAYOUTS: layouts}, separators=(",", ":")).encode()
 
 
 def read_head(head: bytes, body_bytes_max: int = BODY_BYTES_MAX) -> tuple[int, int]:

@@ -1,6 +1,7 @@
 """What stops an act, and what accepts it."""
 
 import asyncio
+import io
 
 import pytest
 
@@ -9,6 +10,7 @@ from node.base.findings.catalog import DECLARATIONS
 from node.base.findings.declaration import Outcome
 from node.base.message_layouts import pack, unpack
 from node.base.messages import Message, Remedy, is_warning
+from node.base.sandbox.framing import HEADER_BYTES_MAX, frame_head, read_request
 
 
 def excluded(column):
@@ -50,6 +52,15 @@ def test_a_column_is_accepted_alone_and_a_code_covers_all_columns():
 
 def test_a_finding_still_stops_after_it_was_stored():
     assert error_of([unpack(pack(excluded("mrn")))]).code == "ids-excluded-elsewhere"
+
+
+def test_a_finding_still_stops_if_a_worker_has_no_room_for_the_layouts_of_its_other_notes():
+    routine = [Message.note("routine", "{column}", column=number) for number in range(HEADER_BYTES_MAX // 30)]
+
+    header, _ = read_request(io.BytesIO(frame_head({"notes": [*routine, excluded("mrn")]}, [])))
+
+    assert type(header["notes"][0]) is str
+    assert error_of(header["notes"]).remedies == (Remedy("accept", "ids-excluded-elsewhere:mrn"),)
 
 
 def test_text_that_looks_like_a_finding_stops_nothing():
