@@ -46,6 +46,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.statistics import OWN_COUNTS_NOTE
 from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE, WORKERS_VARIABLE
 from node.learning.worker.launch import BACKEND_VARIABLE, MEMORY_ADVICE
 from node.learning.worker.messages import (
@@ -235,7 +236,9 @@ class Worker:
             recipe, source.path, request.rounds, self._progress, request.max_update, source.read_as, request.exponent
         )
         warnings = backend.finish(JobSpec.parse(recipe).recipe, None, checks=True)
-        return {"notes": [*trial.notes, *warnings]}, [TRIAL.dump_json(replace(trial, notes=()))]
+        # That note is for those who review another member's program.
+        notes = [note for note in trial.notes if note != OWN_COUNTS_NOTE]
+        return {"notes": [*notes, *warnings]}, [TRIAL.dump_json(replace(trial, notes=()))]
 
     def _finetune(self, request: FinetuneRequest, model: bytes) -> _Reply:
         source = _source(request)
