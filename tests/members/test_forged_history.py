@@ -218,7 +218,7 @@ async def test_planted_approval_does_not_choose_the_version(tmp_path):
 
         with pytest.raises(OperatorRefusal, match="names version 1 of m1/rows"):
             await net.approve("m1", "", data_set="m1/rows")
-        await net.approve("m1", "", data_set="m1/rows@1", accept=PERSONS)
+        await net.approve("m1", "", data_set="m1/rows@1", accept=[*PERSONS, "approval-record-lost"])
 
         assert (await net.run())["result"]["rows"] == 60
 
