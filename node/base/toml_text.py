@@ -19,7 +19,8 @@ def to_toml(value: Any) -> str:
     import tomlkit
 
     if not isinstance(value, Mapping):
-        return tomlkit.item(value).as_string()
+        text: str = tomlkit.item(value).as_string()
+        return text
     if not value:
         return "{}"
     settings = ", ".join(setting(key, part) for key, part in value.items())

@@ -28,8 +28,8 @@ assert node.common.units is sys.modules["node.app.text.units"]
 assert counted.__module__ == "node.app.text.units"
 assert "numpy" not in sys.modules
 """
-DELETED = ["node.authoring.drafts.sixteen_bits"]
-"""Internal modules of 0.7.0 whose feature is gone. No pickle refers to them."""
+DELETED = ["node.authoring.drafts.placeholder_data", "node.authoring.drafts.sixteen_bits"]
+"""Internal modules of 0.7.0 that are gone. No pickle refers to them."""
 
 
 def has_source(module: str) -> bool:

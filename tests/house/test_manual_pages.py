@@ -93,7 +93,7 @@ def test_table_of_protections_matches_the_model_families():
     for name, family in FAMILY_ROWS.items():
         # Lepton must run the loop to clip each example's gradient, as it does in a script with `lepton.private`.
         is_private = family.supports(Feature.PRIVACY) and (family.is_resident or not family.owns_loop)
-        assert table[name]["Secure aggregation"] == ("Yes" if family.supports(Feature.UNMASKED) else "Always")
+        assert table[name]["Secure aggregation"] == ("Default" if family.supports(Feature.UNMASKED) else "Always")
         assert table[name]["Robust aggregation"] == ("Yes" if family.supports(Feature.ROBUST_RULE) else "No")
         assert table[name]["Differential privacy"] == ("Yes" if is_private else "No")
 

@@ -24,6 +24,7 @@ from node.api.session import run_in_thread
 from node.api.shapes import Job, ModelVersion, Status
 from node.app.jobs.stored_model import require_job_model
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.findings.acceptance import accepting
 from node.base.sandbox.extra_files import digest_of
 from node.edge.rpc import Outcome
 from node.learning.spec.job import JobSpec
@@ -119,13 +120,15 @@ class RemoteModels(Models):
         *,
         keep: Sequence[str] = (),
         threshold: float | str | None = None,
+        accept: Sequence[str] = (),
     ) -> None:
         if Path(out).suffix.lower() != ".csv":
             raise InvalidArgument(f"the server sends scores as CSV, but {out} does not end in .csv")
         options: dict[str, Any] = {"keep": [keep] if isinstance(keep, str) else keep}
         if threshold is not None:
             options["threshold"] = str(threshold)
-        reply = await self._session.call("models.score", model=model, data_set=data_set, **options)
+        with accepting(accept):
+            reply = await self._session.call("models.score", model=model, data_set=data_set, **options)
         for note in self._session.connection.parse(list[str], reply.get("notes")):
             self._session.say(note)
         with atomic_write(Path(out), mode=PRIVATE) as file:

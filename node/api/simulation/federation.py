@@ -206,7 +206,7 @@ class Federation:
         if statistics.suspected_codes:
             raise SimulationError(
                 Message.error(
-                    "codes-undecided",
+                    "site-codes-undecided",
                     "{site} could not approve the job yet: {codes}",
                     site=site.org,
                     codes=statistics.suspected_codes,

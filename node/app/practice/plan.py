@@ -15,6 +15,7 @@ from node.app.authoring.files.jobfile import JobFile, read_job_file, with_progra
 from node.app.authoring.files.program_table import ProgramTable
 from node.app.folder.data_links import link_folder
 from node.app.practice.processes import ClusterError
+from node.base.findings.acceptance import require_accepted
 from node.base.limits import GROUP_IDS
 from node.base.parquet_folders import is_table_path, suffix_of_pieces
 from node.base.read_hints import hints_for_copy
@@ -230,7 +231,10 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
             if parts > 1:
                 raise ClusterError(f"cannot divide {file} among {parts} members: it is not a table")
             continue
-        table = read_table(scenario.folder / file, scenario.read_as.get(file, ()), scenario.spec.recipe)
+        reading: list[str] = []
+        table = read_table(scenario.folder / file, scenario.read_as.get(file, ()), scenario.spec.recipe, reading.append)
+        # The members' files no longer show what the table's reader has found.
+        require_accepted(reading)
         inputs = [column.name for column in scenario.spec.recipe.columns]
         columns = list(dict.fromkeys(filter(None, [scenario.label, scenario.stratum, *inputs])))
         renames = match_names(columns, table.column_names)

@@ -10,8 +10,9 @@ from typing import Annotated
 import typer
 from typer import Argument, Option
 
+from node.base.findings.acceptance import accepting, require_accepted
 from node.base.limits import PARTICIPANTS_MAX
-from node.cli.basics import CommandError, print_text
+from node.cli.basics import Accept, CommandError, print_text
 from node.cli.jobs.draft_options import ReadAs
 
 commands = typer.Typer(no_args_is_help=True, help="Get example data, and practise on a network on this machine.")
@@ -67,6 +68,7 @@ def start(
         int | None, Option(min=1, max=PARTICIPANTS_MAX, help="Divide the table among this many members at random.")
     ] = None,
     read_as: ReadAs = None,
+    accept: Accept = None,
 ) -> None:
     """Start a network on this machine whose members hold your data.
 
@@ -93,7 +95,11 @@ def start(
     with tempfile.TemporaryDirectory(prefix="lepton-") as scratch:
         if divides:
             division = Division(split_by, sites, tuple(read_as or ()))
-            parts = dict(divide(division, data[0], Path(scratch), None, print_text))
+            reading: list[str] = []
+            parts = dict(divide(division, data[0], Path(scratch), None, print_text, reading.append))
+            # The members' files no longer show what the table's reader has found.
+            with accepting(accept or ()):
+                require_accepted(reading)
         else:
             parts = dict(zip(site_names([("", path) for path in data]), data, strict=True))
         network.mkdir(parents=True, exist_ok=True)

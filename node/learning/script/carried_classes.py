@@ -15,7 +15,7 @@ from node.learning.spec.class_lists import CLASSES_MAX, ClassList
 
 def carried_classes(model: nn.Module) -> list[ClassList]:
     """The distinct lists of names, in a fixed order."""
-    lists = set()
+    lists: set[tuple[str, ...]] = set()
     for owner in (*model.modules(), *_data_sets()):
         # These are any objects of the script, whose properties may fail.
         with suppress(Exception):

@@ -268,7 +268,7 @@ def _ending_note(end_with: str, best_round: int | None) -> str:
         "script-ends-with-last",
         "the job's result is round {best_round}'s model, but the script continues with the last round's, so what it "
         'now saves or tests is not the result. Pass end_with="best" to lepton.rounds or the callback, or run '
-        "`lepton model export`.",
+        "`{lepton model export}`.",
         best_round=best_round,
     )
 

@@ -275,7 +275,7 @@ def _expected_options(
     carried: Choices, hints: Sequence[str], added: Choices, include: Sequence[str], read_as: Sequence[str]
 ) -> list[str]:
     """The earlier options that the owner has not replaced. Without a confirmation, the approval stops by itself."""
-    changes = {
+    changes: dict[str, object] = {
         "omit": tuple(name for name in carried.omit if name not in include),
         "trim_cohorts": carried.trim_cohorts if added.trim_cohorts is None else None,
         "real": {},
