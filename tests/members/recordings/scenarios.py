@@ -88,9 +88,8 @@ async def _draft(shell: Transcript, family: str) -> None:
     shell.cat(out)
     if has_program:
         _record_program(shell, family)
-    await shell.run(
-        *(f"{DRAFTS[family]} {option} --out other.toml --force" for option in ("--epsilon 4", "--event ill"))
-    )
+    options = ("--epsilon 4 --accept ranges-from-rows", "--event ill")
+    await shell.run(*(f"{DRAFTS[family]} {option} --out other.toml --force" for option in options))
 
 
 def _record_program(shell: Transcript, family: str) -> None:
