@@ -12,6 +12,7 @@ from typer.testing import CliRunner
 
 from node.app.folder.audit_trail import AuditTrail
 from node.base.errors import ExplainedError
+from node.base.findings.acceptance import FindingError
 from node.base.messages import has_code
 from node.cli.main import lepton
 from node.testing.cluster import Cluster
@@ -123,25 +124,30 @@ async def test_the_command_reports_each_data_set(tmp_path, monkeypatch):
         assert result["also"]["labs"]["transaction"] not in (None, result["transaction"])
 
 
-async def test_adding_data_warns_about_ids_that_another_data_set_excludes(tmp_path):
-    notes, file = [], tmp_path / "new.csv"
-    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
+async def test_adding_data_stops_at_ids_that_another_data_set_excludes(tmp_path):
+    file = tmp_path / "new.csv"
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
 
-        async def warnings(name, rows):
-            notes.clear()
+        async def add(name, rows, **options):
             file.write_text(rows)
-            await member.data.add(file, name, **DESCRIPTION)
-            return fields_of(notes, "ids-excluded-elsewhere")
+            await member.data.add(file, name, **DESCRIPTION, **options)
 
-        await warnings("patients", table(7, 8, 9))
+        await add("patients", table(7, 8, 9))
         await member.data.exclude("patients", column="id", ids=[7, 8])
 
-        (warning,) = await warnings("labs", table(1, "007"))
-        assert (warning["other"], warning["ids"], ids_in(m1, "labs")) == ("patients", "'7'", ["1", "007"])
-        assert await warnings("rooms", table(7, column="room")) == []
-        assert await warnings("patients", table(7, 9, 10)) == []
+        with pytest.raises(FindingError, match="column id has 1 id that patients excludes: '7'"):
+            await add("labs", table(1, "007"))
+        assert held_vault(m1).records.versions("labs") == []
+
+        await add("labs", table(1, "007"), accept=["ids-excluded-elsewhere:id"])
+        assert ids_in(m1, "labs") == ["1", "007"]
+
+        # None of these stops: the column has another name, or the data set excludes the id itself.
+        await add("rooms", table(7, column="room"))
+        await add("patients", table(7, 9, 10))
         await member.data.exclude("labs", column="id", ids=[7])
-        assert await warnings("labs", table(1, 2, "007")) == []
+        await add("labs", table(1, 2, "007"))
+        assert ids_in(m1, "labs") == ["1", "2"]
 
 
 async def test_only_an_admin_excludes_in_the_dashboard_and_the_trail_has_no_id(tmp_path, monkeypatch):
