@@ -9,6 +9,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
+from node.api.accepting import takes_accept
 from node.api.arguments import check_reason
 from node.api.compute.archive import archive_name, write_archive
 from node.api.compute.held_results import to_review
@@ -98,7 +99,8 @@ class Tasks:
     def _task_store(self) -> TaskStore:
         return task_store_of(self._session)
 
-    async def run(self, file: Path | str) -> Outcome:
+    @takes_accept
+    async def run(self, file: Path | str, *, accept: Sequence[str] = ()) -> Outcome:
         """Publish a task, whose items then run on members with free capacity.
 
         Its name, size, data sets and purpose become permanently visible to all members. Its `files` are sent to other
@@ -106,6 +108,7 @@ class Tasks:
 
         Args:
             file: The TOML task file.
+            accept: Findings in its tables to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Returns:
             The outcome, whose `id` is the task's id.

@@ -35,6 +35,7 @@ from node.app.tasks.generators import generator_warnings
 from node.app.tasks.imports import imported_names
 from node.app.tasks.model_programs import model_source, wrapper
 from node.app.tasks.new_inputs import NewInputs
+from node.app.tasks.table_findings import require_sound_tables
 from node.app.text.units import duration_ms, size_mb
 from node.base.buffers.mapped import read_or_map
 from node.base.config_files import parse_toml, read_config_text
@@ -164,7 +165,7 @@ def prepare(
 ) -> Propose:
     """Store the task's inputs in the member's folder, and return its proposal. `bases` has each dataset's grant.
 
-    With `stored`, the caller can discard the inputs. Raises `TaskFileError`, `AmountError`, `OSError`.
+    With `stored`, the caller can discard the inputs. Raises `TaskFileError`, `FindingError`, `AmountError`, `OSError`.
     """
     stored = stored or NewInputs(root)
     task_file = _with_all_files(path, task_file)
@@ -174,6 +175,9 @@ def prepare(
         require_no_output_link(file)
     program = _checked_program(root, path, task_file, files, warn)
     task_file = _for_builtin(path, task_file, files, protocol)
+    # The server parses no upload of a remote user outside the sandbox.
+    if _reads_tables(task_file) and not is_remote:
+        require_sound_tables(task_file.program, files)
     digests, parts = _store_files(path, task_file, files, stored, protocol, warn)
     needs = Amount(task_file.needs.cpu, size_mb(task_file.needs.memory), task_file.needs.gpu)
     items = _items(root, path, task_file, program, parts, is_remote)
@@ -230,6 +234,11 @@ def _checked_program(
         for warning in generator_warnings(program.source):
             warn(warning)
     return program
+
+
+def _reads_tables(task_file: TaskFile) -> bool:
+    """Whether Lepton reads the tables among the task's files, and not only the task's own program."""
+    return task_file.program in builtin_programs() or str(task_file.split).startswith(ROWS)
 
 
 def _for_builtin(path: Path, task_file: TaskFile, files: list[Path], protocol: int) -> TaskFile:

@@ -19,6 +19,7 @@ from node.app.text.units import counted
 from node.base.messages import Message
 from node.cli.basics import (
     INTEGER_MAX,
+    Accept,
     CommandError,
     Json,
     Yes,
@@ -51,6 +52,7 @@ def run(
     file: Annotated[Path, typer.Argument(help="The task file (TOML). See docs/reference/task-file.md.")],
     detach: Annotated[bool, typer.Option(help="Start the task and return without waiting for it.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Share the task's files without asking.")] = False,
+    accept: Accept = None,
     json: Json = False,
 ) -> None:
     """Run a task and collect its results.
@@ -67,7 +69,7 @@ def run(
     if sharing.files:
         _print_sharing(sharing)
         require_confirmation(Question(words="Share these files?"), yes=yes, json=json)
-    outcome = call_member(context.obj, lambda member: member.tasks.run(file), json=json)
+    outcome = call_member(context.obj, lambda member: member.tasks.run(file, accept=accept or ()), json=json)
     _report_start(context, outcome, detach=detach, json=json)
 
 

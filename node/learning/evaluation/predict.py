@@ -73,11 +73,7 @@ def predict(
     preprocessing, _ = model = _open(file)
     recipe, backend = preprocessing.recipe, backend_for(preprocessing.recipe)
     rows, selected = _read(preprocessing, data, read_as, future=future)
-    for line in (*rows.reading, *rows.notes, *backend.notes_on_categories(model, rows)):
-        note(line)
-    for line in check_inputs(preprocessing, rows):
-        note(line)
-    for line in history_notes(recipe, rows, selected, "their predictions may be poor", shows_ids=True):
+    for line in _input_notes(model, rows, selected):
         note(line)
     if future:
         for line in (*future_notes(recipe, rows, selected), *unit_warnings(preprocessing, rows, selected)):
@@ -92,6 +88,25 @@ def predict(
     if recipe.label is None:
         return list(outputs)
     return [None if output is None else _for_user(recipe, output) for output in outputs]
+
+
+def notes_on_rows(file: Buffer, data: Path) -> list[str]:
+    """The notes that `predict` has about these rows before it runs the model. Raises `LearnerError`."""
+    preprocessing, _ = model = _open(file)
+    rows, selected = _read(preprocessing, data, (), future=False)
+    return _input_notes(model, rows, selected)
+
+
+def _input_notes(model: tuple[Preprocessing, Buffer], rows: Rows, selected: Indices) -> list[str]:
+    preprocessing, _ = model
+    recipe = preprocessing.recipe
+    return [
+        *rows.reading,
+        *rows.notes,
+        *backend_for(recipe).notes_on_categories(model, rows),
+        *check_inputs(preprocessing, rows),
+        *history_notes(recipe, rows, selected, "their predictions may be poor", shows_ids=True),
+    ]
 
 
 def interval_columns(
