@@ -126,7 +126,10 @@ class BrokenRows:
 
 def listed(names: Sequence[str], noun: str = "columns") -> str:
     """The first few names, for a note."""
-    return ", ".join(names[:5]) + (f" and {len(names) - 5} more {noun}" if len(names) > 5 else "")
+    # "And 1 more" is no shorter than the name.
+    if len(names) <= 6:
+        return ", ".join(names)
+    return f"{', '.join(names[:5])} and {len(names) - 5} more {noun}"
 
 
 def text_batch(

@@ -47,11 +47,11 @@ from node.tables.readstat.column_count import columns_min
 from node.tables.readstat.stored import METADATA_KEY, StoredVariables
 from node.tables.readstat.table import read_statistical_file, variable_names
 from node.tables.redcap import choose_rows, key_columns
-from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
+from node.tables.remarks import LAST_ROWS, last_row, last_rows, slice_batch, without_empty_rows
 from node.tables.repeated_names import require_unambiguous, with_distinct_names
 from node.tables.rows import Rows
 from node.tables.sources import TableSource
-from node.tables.sum_rows import sum_row_warnings, summary_row_warnings
+from node.tables.sum_rows import captioned_row_warnings, sum_row_warnings, summary_row_warnings
 
 
 def open_rows(
@@ -258,12 +258,20 @@ class _Scan:
     last_row: int = 0
     """The last data row. Only totals and footnotes follow it."""
     has_remarks: bool = False
+    head: Batch | None = None
+    """The first few rows of a hand-editable table that are not empty."""
     tail: Batch | None = None
-    """The last few data rows."""
+    """Likewise, its last rows, including any totals and footnotes."""
     empty: list[int] = field(default_factory=list)
     doubts: dict[str, str] = field(default_factory=dict)
     kept: deque[Batch] = field(default_factory=deque)
     """The non-empty rows, if the second pass is not to parse the file again."""
+
+    def note_ends(self, batch: Batch) -> None:
+        """Update `head` and `tail`. The last batch can be short, as when a file ends without a line break."""
+        if self.head is None:
+            self.head = slice_batch(batch, 0, LAST_ROWS)
+        self.tail = last_rows(self.tail, batch, 2 * LAST_ROWS)
 
     def take_kept(self) -> Iterator[Batch]:
         while self.kept:
@@ -325,6 +333,8 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Se
         non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
         if non_empty is not batch:
             scan.empty += np.setdiff1d(batch.rows, non_empty.rows, assume_unique=True).tolist()
+        if table.is_hand_editable and len(non_empty.rows):
+            scan.note_ends(non_empty)
         if kept_columns is not None:
             scan.kept.append(replace(non_empty, cells=non_empty.cells.select(kept_columns)))
         scan.rows = max([scan.rows, *batch.rows[-1:].tolist(), *(row.row for row in batch.broken[-1:])])
@@ -341,8 +351,7 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Se
             remarks = {row.row for row in broken if row.is_footnote}
             scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks, read_as)
         scan.has_remarks = not set(range(scan.last_row + 1, scan.rows + 1)) <= set(scan.empty)
-        scan.tail = _data_rows(tail, scan)
-        scan.observe(scan.tail)
+        scan.observe(_data_rows(tail, scan))
     scan.broken = broken[0] if broken and broken[0].row <= scan.last_row else None
     scan.count = scan.last_row - sum(row <= scan.last_row for row in scan.empty)
     return scan
@@ -356,8 +365,11 @@ def _layout_notes(
     if source.kind == "xlsx" and read_as.has_legacy_layout and (reason := _why_misread(source, table, scan, read_as)):
         return [misread_warning(reason)]
     notes += summary_row_warnings([shown for row, shown in table.summary_rows.items() if row <= scan.last_row])
-    if table.is_hand_editable and scan.tail is not None:
-        notes += sum_row_warnings(scan.tail, _non_empty(table), notations)
+    if scan.head is not None and scan.tail is not None:
+        head = _data_rows(scan.head, scan)
+        tail = last_rows(None, _data_rows(scan.tail, scan), LAST_ROWS)
+        sums = sum_row_warnings(tail, _non_empty(table), notations)
+        notes += sums or captioned_row_warnings((head, tail), notations)
     return notes
 
 

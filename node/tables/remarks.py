@@ -6,6 +6,8 @@ from dataclasses import replace
 from functools import reduce
 from typing import Any
 
+import numpy as np
+import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.base.file_limits import DIGITS_MAX
@@ -106,3 +108,12 @@ def slice_batch(batch: Batch, first: int, end: int | None = None) -> Batch:
     """The rows from `first` up to `end` of the batch."""
     length = None if end is None else end - first
     return replace(batch, rows=batch.rows[first:end], cells=batch.cells.slice(first, length))
+
+
+def last_rows(earlier: Batch | None, batch: Batch, count: int) -> Batch:
+    """The last `count` rows of two consecutive batches."""
+    if earlier is not None and len(batch.rows) < count:
+        columns = [pa.concat_arrays(parts) for parts in zip(earlier.cells.columns, batch.cells.columns, strict=True)]
+        cells = pa.RecordBatch.from_arrays(columns, names=batch.cells.schema.names)
+        batch = replace(batch, rows=np.concatenate([earlier.rows, batch.rows]), cells=cells)
+    return slice_batch(batch, max(0, len(batch.rows) - count))

@@ -1,6 +1,7 @@
 """Finds rows that may be totals. They may also be patients, so the user decides."""
 
 import math
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -18,6 +19,9 @@ from node.tables.remarks import slice_batch
 _TERMS_MIN: Final = 3
 _TOLERANCE: Final = 1e-3
 """Relative. An export rounds each cell, and their total, separately."""
+_CAPTION: Final = re.compile(
+    r"total|totaal|\bsum\b|summe|gesamt|ergebnis|somme|\bsuma\b|合计|总计|小计|汇总", re.IGNORECASE
+)
 _NUMBER: Final = r"^[+-]?([0-9]{1,30}(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,2})?$"
 
 
@@ -73,6 +77,57 @@ def sum_row_warnings(tail: Batch, batches: Iterable[Batch], notations: Mapping[s
         columns=listed(equal),
     )
     return [warning]
+
+
+def captioned_row_warnings(ends: Iterable[Batch], notations: Mapping[str, Notation]) -> list[str]:
+    """For a total that is not the sum of all rows above it, such as a subtotal, or a total below the header.
+
+    `ends` has the first and the last few data rows. A caption alone may be a category, so the numbers must agree.
+    """
+    for rows in ends:
+        for at in _captioned_rows(rows, notations):
+            columns = _outweighing_columns(rows, at, notations)
+            if columns:
+                warning = Message.finding(
+                    "possible-total",
+                    "row {row} is read as data, but is labelled as a total, and far exceeds its neighbours in "
+                    "{columns}. If it is a total, delete it and any others",
+                    row=int(rows.rows[at]),
+                    columns=listed(columns),
+                )
+                return [warning]
+    return []
+
+
+def _captioned_rows(rows: Batch, notations: Mapping[str, Notation]) -> list[int]:
+    """The positions of the rows with a text such as "North Total" that no other row has."""
+    captioned = set()
+    for name, cells in zip(rows.cells.schema.names, rows.cells.columns, strict=True):
+        if notations[name].type != "string":
+            continue
+        texts = cells.to_pylist()
+        for at, text in enumerate(texts):
+            if isinstance(text, str) and _CAPTION.search(text) and texts.count(text) == 1:
+                captioned.add(at)
+    return sorted(captioned)
+
+
+def _outweighing_columns(rows: Batch, at: int, notations: Mapping[str, Notation]) -> list[str]:
+    """The columns in which a row is at least the sum of a few ordinary rows. Empty unless most of its numbers are."""
+    if len(rows.rows) <= _TERMS_MIN:
+        return []
+    numbers, columns = 0, []
+    for name, cells in zip(rows.cells.schema.names, rows.cells.columns, strict=True):
+        if notations[name].type not in ("int64", "double"):
+            continue
+        sizes = np.abs(_numbers(cells, notations[name]))
+        ordinary = np.median(np.delete(sizes, at))
+        if not sizes[at] or not ordinary:
+            continue
+        numbers += 1
+        if sizes[at] >= _TERMS_MIN * ordinary:
+            columns.append(name)
+    return columns if 2 * len(columns) > numbers else []
 
 
 def summary_row_warnings(sheet_rows: Sequence[int]) -> list[str]:

@@ -221,7 +221,9 @@ def raised(*words: object) -> str:
     """What `refused` returns, without a process of its own: half a second each is saved where there are many."""
     done = CliRunner().invoke(application, [str(word) for word in words])
     assert isinstance(done.exception, EXPLAINED), f"lepton {words}: {done.exception!r} {done.output}"
-    assert "\n" not in str(done.exception)
+    # A finding's error has a second line, with the option that accepts it.
+    cause = str(done.exception).partition("\nTo go on regardless, add ")[0]
+    assert "\n" not in cause
     return str(done.exception)
 
 

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 
 from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
 from node.app.folder.first_approvals import Decision
-from node.edge.rpc import DaemonRefused, OperatorRefusal, Outcome
+from node.edge.rpc import OperatorRefusal, Outcome
+from node.edge.rpc.errors import refusal_error
 
 
 def sign(sign_off: SignOff, decision: Decision, notes: Sequence[str] = ()) -> Outcome | None:
@@ -17,5 +18,5 @@ def sign(sign_off: SignOff, decision: Decision, notes: Sequence[str] = ()) -> Ou
     except AwaitsSecond as first:
         return first.outcome
     except OperatorRefusal as refusal:
-        raise DaemonRefused(str(refusal)) from refusal
+        raise refusal_error(str(refusal)) from refusal
     return None

@@ -7,6 +7,7 @@ from node.api.errors import EXCEPTION_MODULES, InvalidArgument, NotAccepted, Que
 from node.api.http import shapes
 from node.base.errors import ExplainedError
 from node.edge.rpc import OperatorError, Outcome
+from node.edge.rpc.errors import refusal_error
 
 
 class RemoteError(OperatorError):
@@ -48,6 +49,8 @@ def exception_of(error: shapes.Error) -> ExplainedError:
         return InvalidArgument(message)
     if kind == "QueryFailed":
         return QueryFailed(error.get("query", ""), message)
+    if kind == "DaemonRefused":
+        return refusal_error(message)
     if kind in EXCEPTION_MODULES:
         return exception_class(kind)(message)
     return RemoteError(message)

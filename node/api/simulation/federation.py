@@ -16,6 +16,7 @@ from node.api.simulation.jobs import Job
 from node.api.simulation.partition import SiteData
 from node.api.simulation.request import SimulationError
 from node.api.simulation.result import RoundScores, Scores, SiteShare
+from node.api.simulation.site_notes import merged_notes
 from node.api.simulation.sites import SimulatedSite
 from node.app.jobs.proposal import for_ledger
 from node.base.crypto import exchange_public_key
@@ -109,11 +110,9 @@ class Federation:
         noted: dict[str, list[str]] = {}
         for site in self._sites:
             with blaming(site, "to load its data"):
-                for note in await self._approve(site):
-                    noted.setdefault(note, []).append(site.org)
-        for note, names in noted.items():
-            where = "all sites" if 1 < len(names) == len(self._sites) else ", ".join(names)
-            self._note(Message(where, ": ", note))
+                noted[site.org] = await self._approve(site)
+        for note in merged_notes(noted):
+            self._note(note)
         job, blobs = self.view, {}
         weights = [1] * len(job.weights) if job.aggregation.is_robust else job.weights
         for approval, weight in zip(job.approvals, weights, strict=True):
@@ -166,13 +165,16 @@ class Federation:
 
     def _show_warnings(self) -> None:
         """Clipping is shown once, because it recurs with other figures at each site and in each round."""
+        shown: dict[str, list[str]] = {site.org: [] for site in self._sites}
         for site in self._sites:
             for warning in site.warnings:
                 is_clipping = has_code(warning, CLIPPED_CODE)
                 if not (is_clipping and self._has_clipped):
-                    self._note(Message(site.org, ": ", warning))
+                    shown[site.org].append(warning)
                 self._has_clipped |= is_clipping
             site.warnings.clear()
+        for note in merged_notes(shown):
+            self._note(note)
 
     def _lightest_scorer(self) -> SimulatedSite:
         """Where unsaved state shows best. The heaviest site's own state can score the same as the average."""

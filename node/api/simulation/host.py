@@ -63,6 +63,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         from node.api.simulation.jobs import read_job
         from node.api.simulation.naive import compare_at_sites
         from node.api.simulation.report import Report
+        from node.api.simulation.site_notes import merged_notes
         from node.api.simulation.sites import SimulatedSite
 
     report = Report(is_verbose=request.is_verbose)
@@ -90,9 +91,8 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         require_accepted(report.notes)
         report.start(job, federation.view, federation.shares)
         best, file = asyncio.run(federation.train(partial(report.round, selection.name)))
-        for site in sites:
-            for warning in site.worker.findings:
-                report.note(Message(site.org, ": ", warning))
+        for note in merged_notes({site.org: site.worker.findings for site in sites}):
+            report.note(note)
         require_accepted(report.notes)
         # A site whose label is constant has no R², but has other metrics.
         scored = [site for site in sites if best.metrics.get(site.org)]

@@ -15,7 +15,8 @@ from node.api.study.choice import naming_study, plan_of
 from node.base.findings.acceptance import ACCEPTED, stop_message, unaccepted
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
-from node.edge.rpc import DaemonRefused, Outcome
+from node.edge.rpc import Outcome
+from node.edge.rpc.errors import refusal_error
 
 Prepared = tuple[StudyReview, Callable[[], Awaitable[Outcome]]]
 
@@ -38,7 +39,7 @@ async def submit_approval(
         # The daemon's problems have its own findings. These are about the data set's purpose and sources.
         if findings := unaccepted(study_review(details, data).warnings, ACCEPTED.get()):
             lines.append(stop_message(findings))
-        raise DaemonRefused(await naming_study(session, Message("\n").join(lines), details["id"]))
+        raise refusal_error(await naming_study(session, Message("\n").join(lines), details["id"]))
 
 
 @asynccontextmanager

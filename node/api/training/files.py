@@ -2,6 +2,7 @@
 
 import hashlib
 from contextlib import suppress
+from typing import Final
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
@@ -13,6 +14,9 @@ from node.base.sandbox.bundle import SOURCE_BYTES_MAX, files_in
 from node.base.types import Digest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
+
+NOTABLE_DOWNLOAD_BYTES_MIN: Final = 10**7
+"""A smaller download gets no note. Every script's job has one, for its initial weights."""
 
 
 async def program_of(session: Session, job: Digest) -> Program | None:
@@ -47,7 +51,7 @@ async def fetch_shared_files(session: Session, job: Digest) -> None:
             if not files.has(name, program.files[name])
         }
     )
-    if missing and details["proposer"] != session.settings.org_id:
+    if sum(missing.values()) >= NOTABLE_DOWNLOAD_BYTES_MIN and details["proposer"] != session.settings.org_id:
         size = format_bytes(sum(missing.values()))
         store = shared_store(folder) / job.hex()
         session.say(f"Downloading {counted(len(missing), 'file')} ({size}) from {details['proposer']} to {store}.")

@@ -66,6 +66,12 @@ DECLARED: Final = (
         "An input has no values in the file, so it counts as missing in every row.",
     ),
     Declaration(
+        "codes-undecided",
+        Outcome.REFUSES,
+        "The data of a job's approval has values such as 999 that look like codes for missing values. Declare each "
+        "with `--missing` or `--real`.",
+    ),
+    Declaration(
         "few-examples-scored",
         Outcome.STOPS,
         "An evaluation's score would rest on fewer than 50 of the member's examples, or fewer than 10 if it is masked, "

@@ -143,7 +143,8 @@ DECLARED: Final = (
     Declaration(
         "possible-total",
         Outcome.STOPS,
-        "The last row equals the sum of the rows above it. If it is a total, delete it.",
+        "The last row equals the sum of the rows above it, or a row near either end is labelled as a total. If it is "
+        "a total, delete it.",
     ),
     Declaration(
         "qualtrics-header",

@@ -17,7 +17,7 @@ from node.edge.rpc.actor import caller, to_metadata
 from node.edge.rpc.calls import APPROVE_TIMEOUT_S, FETCH_TIMEOUT_S, PRESENT_TIMEOUT_S, Calls
 from node.edge.rpc.data_shapes import Arrival
 from node.edge.rpc.declaration import CALL_TIMEOUT_S, declaration_of
-from node.edge.rpc.errors import DaemonRefused, DaemonUnreachable, OperatorError
+from node.edge.rpc.errors import DaemonRefused, DaemonUnreachable, OperatorError, refusal_error
 from node.edge.rpc.inbox_shapes import InboxEntry
 from node.edge.rpc.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview
 from node.edge.rpc.purge_shapes import Purge
@@ -340,7 +340,7 @@ class OperatorClient:
                 "options: restart it with this release"
             )
         layouts = dict(tuple(error.trailing_metadata() or ())).get(LAYOUTS_KEY, b"")
-        return DaemonRefused(decode_layouts(error.details() or code.name, layouts))
+        return refusal_error(decode_layouts(error.details() or code.name, layouts))
 
 
 def _request_of(rpc: str, values: Sequence[Any]) -> Any:

@@ -6,6 +6,7 @@ OperatorError
 """
 
 from node.base.errors import ExplainedError
+from node.base.findings.acceptance import FindingError, unaccepted
 
 
 class OperatorError(ExplainedError):
@@ -18,3 +19,14 @@ class DaemonUnreachable(OperatorError):
 
 class DaemonRefused(OperatorError):
     """The daemon refused the call; the message is the daemon's."""
+
+
+class _StoppedByFinding(DaemonRefused, FindingError):
+    """A caller needn't know whether the daemon or the client has made the finding."""
+
+
+def refusal_error(message: str) -> DaemonRefused:
+    """The exception for the daemon's refusal. If a finding has caused it, it is also a `FindingError`."""
+    if unaccepted([message], ()):
+        return _StoppedByFinding(message)
+    return DaemonRefused(message)

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from node.edge.rpc.client import OperatorClient
-from node.edge.rpc.errors import DaemonRefused
+from node.edge.rpc.errors import refusal_error
 from node.edge.rpc.inbox_shapes import InboxEntry
 from node.edge.rpc.server import OperatorBackend
 from node.edge.rpc.shapes import JobSummary, ModelVersion, Status
@@ -50,4 +50,4 @@ def _refusals() -> Iterator[None]:
     try:
         yield
     except OperatorRefusal as refusal:
-        raise DaemonRefused(str(refusal)) from refusal
+        raise refusal_error(str(refusal)) from refusal

@@ -12,7 +12,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
 
-from node.api import DaemonUnreachable, NotAccepted, Outcome, QueryBlocked, QueryFailed
+from node.api import DaemonRefused, DaemonUnreachable, NotAccepted, Outcome, QueryBlocked, QueryFailed
 from node.api.errors import QueryPending
 from node.api.http.documents import meaning_of, reply_of
 from node.app.folder.audit_trail import TrailUnwritable
@@ -75,6 +75,8 @@ def failure(request: Request, error: Exception, notices: Sequence[str] = ()) -> 
             return refusal(500, "The call failed on the server. Its administrator finds the cause in the daemon's log.")
         case Forbidden():
             status = 403
+        case DaemonRefused():
+            kind = "DaemonRefused"
         case Unconfirmed(question=question):
             kind, status = "Question", 409
             shown = {name: getattr(question, name) for name in ("words", "subject", "columns")}

@@ -89,6 +89,35 @@ def test_what_one_row_can_cause_stops_only_work_that_is_not_private(tmp_path, li
     assert [note.code for note in private] == ["redcap-rows-repeat" if "redcap" in code else "doubtful-rows"]
 
 
+WOMEN = [f"{age},F,{age / 2}" for age in range(40, 50)]
+MEN = [f"{age},M,{age / 2}" for age in range(50, 60)]
+
+
+@pytest.mark.parametrize(
+    ("rows", "row"),
+    [
+        ([*WOMEN, "445,F Total,222.5", *MEN, "545,M Total,272.5", "990,Grand Total,495"], 22),
+        ([*WOMEN, "445,F Ergebnis,222.5", *MEN, "545,M Ergebnis,272.5", ",Total,495"], 22),
+        ([*WOMEN, *MEN, "990,Total,495", "49.5,Average,24.75"], 21),
+        (["990,Total,495", *WOMEN, *MEN], 1),
+    ],
+    ids=["subtotals", "subtotals above a skipped total", "above an average", "below the header"],
+)
+def test_a_total_that_is_not_the_last_row_stops(tmp_path, rows, row):
+    (tmp_path / "rows.csv").write_text("\n".join(["age,sex,bmi", *rows]))
+
+    (stop,) = unaccepted(open_rows(file_source(tmp_path / "rows.csv")).notes, ())
+
+    assert (stop.code, stop.fields["row"]) == ("possible-total", str(row))
+
+
+@pytest.mark.parametrize("last", [["61,Total hip,30"], ["61,Total hip,300"], ["610,Total,300", "620,Total,310"]])
+def test_a_category_with_the_word_total_does_not_stop(tmp_path, last):
+    (tmp_path / "rows.csv").write_text("\n".join(["age,surgery,days", *WOMEN, *MEN, *last]))
+
+    assert unaccepted(open_rows(file_source(tmp_path / "rows.csv")).notes, ()) == []
+
+
 def test_parts_that_differ_stop_only_a_reader_of_that_column(tmp_path):
     parquet.write_table(pa.table({"age": [50]}), tmp_path / "0.parquet")
     parquet.write_table(pa.table({"age": [60], "dose": [2]}), tmp_path / "1.parquet")

@@ -22,6 +22,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import IMPORT_FOLDER, OUTPUT_AS_DATA, folder_in, is_output, link_folder
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
+from node.base.findings.acceptance import FindingError
 from node.base.messages import Message, edited
 from node.base.table_formats import plain_suffix, table_stem
 from node.edge.rpc import DaemonRefused
@@ -121,25 +122,38 @@ def _add_to_vault(
     others = [str(number) for number in vault.records.numbers(name) if number != version.number]
     added = f"version {version.number} of {name}" if others else name
     arguments = f"{name} --version {version.number}" if others else name
-    say(
-        Message.of(
-            "Encrypted {local} into your vault as {added}. "
-            "When it is no longer needed: {lepton data remove} {arguments}",
-            local=local,
-            added=added,
-            arguments=arguments,
-        )
+    note = Message.of(
+        "Encrypted {local} into your vault as {added}. When it is no longer needed: {lepton data remove} {arguments}",
+        local=local,
+        added=added,
+        arguments=arguments,
     )
+
+    def remove() -> None:
+        vault.remove(version)
+        record("data-removed", data=version.data, version=version.number, fingerprint=version.root)
+
     try:
-        yield Readable(data_set=version.data)
+        with _undone_if_stopped(remove, partial(say, note)):
+            yield Readable(data_set=version.data)
     except DaemonRefused as error:
         decrypted = name + plain_suffix(local.name).lower()
         error.args = (edited(str(error), lambda text: text.replace(decrypted, local.name)),)
-        vault.remove(version)
-        record("data-removed", data=version.data, version=version.number, fingerprint=version.root)
-        remaining = f" Its earlier versions are still there: {', '.join(others)}." if others else ""
-        say(f"Removed {added} from your vault.{remaining}")
         raise
+
+
+@contextmanager
+def _undone_if_stopped(undo: Callable[[], None], announce: Callable[[], None]) -> Iterator[None]:
+    """Undo an import if the approval is refused. After any other error, it may have taken effect, so the copy stays."""
+    try:
+        yield
+    except (DaemonRefused, FindingError):
+        undo()
+        raise
+    except BaseException:
+        announce()
+        raise
+    announce()
 
 
 @contextmanager
@@ -154,25 +168,22 @@ def _copy_to_folder(local: Path, fingerprint: str, say: Callable[[str], None], r
     copy.parent.mkdir(mode=0o700, exist_ok=True)
     with local.open("rb") as source, atomic_write(copy) as draft:
         shutil.copyfileobj(source, draft, 1 << 20)
-    say(
+    note = (
         f"Copied {local} to {copy}, unencrypted, because the daemon only reads its own folder, and the vault cannot "
         "hold this file. Keep the copy while it is in use."
     )
-    try:
+    with _undone_if_stopped(copy.unlink, partial(say, note)):
         yield Readable(name)
-    except DaemonRefused:
-        copy.unlink()
-        say(f"Removed {copy}.")
-        raise
 
 
 @contextmanager
 def _link_to_folder(local: Path, say: Callable[[str], None], root: Path, work: str) -> Iterator[Readable]:
     name, is_new = link_folder(root, local)
-    say(f"The {work} reads {local} in place, through the link {root / name}. Don't change it until the {work} ends.")
-    try:
-        yield Readable(name)
-    except DaemonRefused:
+    note = f"The {work} reads {local} in place, through the link {root / name}. Don't change it until the {work} ends."
+
+    def unlink() -> None:
         if is_new:
             (root / name).unlink()
-        raise
+
+    with _undone_if_stopped(unlink, partial(say, note)):
+        yield Readable(name)

@@ -13,6 +13,7 @@ from node.app.consent.datasets.data_import import Readable, readable_rows
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
+from node.base.findings.acceptance import FindingError
 from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.edge.rpc import DaemonRefused
@@ -182,7 +183,7 @@ def test_the_link_to_a_refused_folder_is_removed(member):
     assert member.kept == ([], [])
 
 
-def test_a_refused_import_removes_only_its_own_version_and_says_so(member):
+def test_a_refused_import_removes_only_its_own_version(member):
     with member.readable("rows.csv") as found:
         name = found.data_set.partition("/")[2]
     (member.desk / "fewer.csv").write_text("age,ill\n70,0\n")
@@ -195,5 +196,11 @@ def test_a_refused_import_removes_only_its_own_version_and_says_so(member):
     assert member.vault.records.numbers(name) == [2]
     with member.vault.open(second) as rows:
         assert rows.read() == b"age,ill\n70,0\n"
-    assert f"as version 3 of {name}." in member.said[-2]
-    assert member.said[-1] == f"Removed version 3 of {name} from your vault. Its earlier versions are still there: 2."
+    assert len(member.said) == 1
+
+
+def test_an_import_is_undone_without_a_note_if_the_client_stops_at_a_finding(member):
+    with pytest.raises(FindingError), member.readable("rows.csv"):
+        raise FindingError("the sheet hides rows")
+
+    assert (member.said, member.kept) == ([], ([], []))

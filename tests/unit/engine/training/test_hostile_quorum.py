@@ -93,6 +93,7 @@ CHANGES = {
     "group": "bed",
     "time": "hour",
     "horizon": 1,
+    "fold_groups": True,
     "history": {"step": 1, "known": ["age"]},
     "columns.0.name": "salary",
     "columns.0.unit": "years",
