@@ -332,6 +332,7 @@ class Models:
         data: Path | str | None = None,
         trained_only: bool = False,
         peft: bool = False,
+        environment: Path | str = "",
         accept: Sequence[str] = (),
     ) -> None:
         """Export a model to ONNX with its preprocessing, as a PyTorch state dict or PEFT adapter, or for XGBoost.
@@ -344,6 +345,7 @@ class Models:
                 For a training script with frozen layers, data that it can load. The default is the approved data.
             trained_only: Leave the frozen tensors out of the state dict. Load it with `strict=False`.
             peft: Write a training script's adapter to the folder `out`, for `PeftModel.from_pretrained`.
+            environment: The virtual environment for a program: its folder, or its name in node.toml.
             accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Raises:
@@ -361,14 +363,14 @@ class Models:
             await run_in_thread(lambda: write(self._session, path, Path(out)))
             return
         if target is Feature.STATE_DICT:
-            await self._export_tensors(model, Path(out), data)
+            await self._export_tensors(model, Path(out), data, environment)
             return
         if target is Feature.ONNX:
             require_onnx()
         path, _ = await self._file_of(model)
         data = data if target is Feature.ONNX else None
         async with nullcontext() if data is None else find_data(self._session, data, shows_rows=False) as sample:
-            await run_in_thread(lambda: export_file(self._session, path, Path(out), sample))
+            await run_in_thread(lambda: export_file(self._session, path, Path(out), environment, sample))
 
     @takes_accept
     async def features(
@@ -435,16 +437,18 @@ class Models:
         """List the models of a job's most recent rounds, oldest first."""
         return await self._session.client.models(await self._session.find("job", job))
 
-    async def _export_tensors(self, model: Path | str, out: Path, data: Path | str | None) -> None:
+    async def _export_tensors(
+        self, model: Path | str, out: Path, data: Path | str | None, environment: Path | str
+    ) -> None:
         path, version = await self._file_of(model)
-        if await run_in_thread(lambda: export_state_dict(self._session, path, out)):
+        if await run_in_thread(lambda: export_state_dict(self._session, path, out, environment)):
             return
         if data is not None:
             async with find_data(self._session, data) as source:
-                await run_in_thread(lambda: export_state_dict(self._session, path, out, source))
+                await run_in_thread(lambda: export_state_dict(self._session, path, out, environment, source))
         elif version is not None and self._session.settings.org in (job := await self._job_of(str(model)))["rows"]:
             async with approved_data_of(self._session, job, version) as (source, _):
-                await run_in_thread(lambda: export_state_dict(self._session, path, out, source))
+                await run_in_thread(lambda: export_state_dict(self._session, path, out, environment, source))
         else:
             raise InvalidArgument(
                 "the model has tensors, such as frozen layers, that only its training script can build; give it "

@@ -41,6 +41,8 @@ _LONG_CODES: Final = np.array(
     ]
 )
 """The magnitudes of codes with at least two digits, such as 97, 888 and 999.9."""
+_SIXES: Final = tuple(nines / 9 * 6 for nines in _NINES)
+"""Such a code is too rare to be suspected among real values, such as a common tax rate of 666."""
 _NEVER_ZERO: Final = re.compile(
     "(rest(ing)?|serum|plasma|blood|total|fasting|mean|max|body|baseline|systolic|diastolic)*"
     "(chol(esterol|esterin)?|totchol|[hl]dl|triglycerides?|glucose|creatinine|albumin|ha?emoglobin|hba[c]|bmi|massindex"
@@ -389,7 +391,8 @@ def _spikes(column: _Histogram) -> list[float]:
     """Codes of three or more digits inside the range, which are far more frequent than the values around them."""
     spikes = []
     frequent = np.flatnonzero(column.rows[1:-1] >= SPIKE_ROWS_MIN) + 1
-    for index in frequent[_is_long_code(magnitudes := np.abs(column.values[frequent])) & (magnitudes >= 100)]:
+    magnitudes = np.abs(column.values[frequent])
+    for index in frequent[_is_long_code(magnitudes) & (magnitudes >= 100) & ~np.isin(magnitudes, _SIXES)]:
         around = column[max(0, index - 2 * NEIGHBORS) : index + 2 * NEIGHBORS + 1]
         others = around[~_is_long_code(np.abs(around.values))]
         is_inside = len(others) >= QUANTITY_VALUES_MIN and others.values[0] < column.values[index] < others.values[-1]

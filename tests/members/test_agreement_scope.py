@@ -11,6 +11,7 @@ from node.api import InvalidArgument
 from node.api.cited_documents import file_sha256
 from node.base.codec import encode
 from node.base.errors import ExplainedError
+from node.base.findings.acceptance import FindingError
 from node.base.messages import has_code
 from node.cli.main import lepton
 from node.ledger.contracts import tasks, training
@@ -162,7 +163,7 @@ async def test_task_uses_the_grant_that_covers_all_its_members(tmp_path):
         assert task.terms.sources[0].basis.hex() == wider
 
 
-async def test_older_agreement_warns_of_outsiders(tmp_path):
+async def test_older_agreement_stops_at_outsiders(tmp_path):
     questions = []
     async with members(tmp_path, questions, protocol=5) as (cluster, bank, insurer):
         with pytest.raises(InvalidArgument, match="need protocol version 6"):
@@ -171,8 +172,11 @@ async def test_older_agreement_warns_of_outsiders(tmp_path):
         job = (await bank.jobs.propose(tmp_path / "job.toml", participants=["bank", "rival"])).id
         study = (await bank.studies.propose(tmp_path / "study.toml")).id
 
-        outcome = await bank.jobs.approve(job, data_set=BOOK, ask=True)
-        await bank.studies.approve(study, data_set=BOOK)
+        for approve, id_ in ((bank.jobs.approve, job), (bank.studies.approve, study)):
+            with pytest.raises(FindingError, match="rival would benefit from insurer/book"):
+                await approve(id_, data_set=BOOK)
+        outcome = await bank.jobs.approve(job, data_set=BOOK, ask=True, accept=["outsiders-benefit"])
+        await bank.studies.approve(study, data_set=BOOK, accept=["outsiders-benefit"])
 
         assert dict(questions[0].rows)["beneficiaries"].startswith("not limited")
         assert dict(questions[0].rows)["versions"] == "all versions, including future ones"

@@ -169,6 +169,7 @@ async def test_command_approves_the_job_that_it_has_shown(monkeypatch):
             monkeypatch.setattr(questions, "confirm_job", review_and_swap)
             async with m1.connect():
                 words = ["--dir", str(m1.folder.root), "job", "approve", shown[:12], "--yes", "--data", str(rows)]
+                words += ["--accept", "updates-unmasked"]
                 result = await asyncio.to_thread(CliRunner().invoke, lepton, words)
 
         assert f"no job {shown}" in str(result.exception)

@@ -29,6 +29,7 @@ from node.learning.script.layout import SCRIPT_FOLDER
 from node.learning.spec.families import SCRIPT
 from node.learning.spec.job import JobSpec
 from node.ledger.protocol import LATEST
+from node.tables import parse_read_as
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +92,7 @@ def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[S
     else:
         file, document = path, _document(path, request.settings)
         spec = JobSpec.parse(JobFile.read(file, document).check(file).terms.recipe)
+        _declare_missing_codes(document["recipe"], request.read_as)
         if spec.program is not None:
             for line in version_warnings(spec.program.source, OWN_PACKAGES):
                 note(line)
@@ -203,3 +205,12 @@ def _document(file: Path, settings: Mapping[str, Any]) -> dict[str, Any]:
         for name, value in check_document(file, document).items()
         if name not in ("participants", "start_with")
     }
+
+
+def _declare_missing_codes(recipe: dict[str, Any], read_as: Sequence[str]) -> None:
+    """Copy `--missing` to the numeric columns. It holds at every site, so predictions with the model need it too."""
+    declared = parse_read_as(read_as).missing
+    for column in recipe.get("columns", ()):
+        codes = [code for name, code in declared if name == column["name"]]
+        if codes and column["kind"] == "numeric":
+            column["missing"] = [*column.get("missing", ()), *codes]

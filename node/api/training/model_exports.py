@@ -40,7 +40,7 @@ def require_onnx() -> None:
         )
 
 
-def export_file(session: Session, path: Path, out: Path, sample: Path | None = None) -> None:
+def export_file(session: Session, path: Path, out: Path, environment: Path | str, sample: Path | None = None) -> None:
     """Export the model at `path` to ONNX or XGBoost. `sample` is data for a program's `load_data`."""
     # Imported lazily: the daemon and other calls must not load pyarrow.
     from node.learning.backends import export_model
@@ -48,13 +48,16 @@ def export_file(session: Session, path: Path, out: Path, sample: Path | None = N
 
     content, family = _read_for_export(path, out)
     if family.runs_program:
-        _write(out, one_shot.export(local_learner(session.folder), content, sample))
+        learner = local_learner(session.folder, environment=environment)
+        _write(out, one_shot.export(learner, content, sample))
     else:
         _write(out, export_model(export_format(out), content))
     _say_history(session, path)
 
 
-def export_state_dict(session: Session, path: Path, out: Path, data: Path | None = None) -> bool:
+def export_state_dict(
+    session: Session, path: Path, out: Path, environment: Path | str, data: Path | None = None
+) -> bool:
     """Export the tensors. Returns False, and writes nothing, if a training script needs data to build its model."""
     # Imported lazily: the daemon and other calls must not load torch.
     from node.learning.backends import export_model
@@ -64,7 +67,8 @@ def export_state_dict(session: Session, path: Path, out: Path, data: Path | None
     local = local_tensors(path, content, session.say)
     findings = _checked_layers(content, local)
     if family.runs_program:
-        state = one_shot.export_state_dict(local_learner(session.folder), content, local, data)
+        learner = local_learner(session.folder, environment=environment)
+        state = one_shot.export_state_dict(learner, content, local, data)
     else:
         state = export_model(Feature.STATE_DICT, content)
     if not state:

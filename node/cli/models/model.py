@@ -29,7 +29,7 @@ from node.cli.basics import (
 )
 from node.cli.common import call_member
 from node.cli.daemon import print_truncation_hint
-from node.cli.jobs.draft_options import Missing, ReadAs, Real
+from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.metrics import number
 from node.cli.models.card import card
 from node.cli.models.evaluation import FINE_TUNED_CAVEAT, evaluate, finetune
@@ -246,6 +246,7 @@ def export(
         bool,
         typer.Option("--peft", help="Write a script's adapter to the folder --out, for PeftModel.from_pretrained."),
     ] = False,
+    environment: EnvironmentOption = "",
     accept: Accept = None,
 ) -> None:
     """Export a model to ONNX with its preprocessing, as a PyTorch state dict or PEFT adapter, or for XGBoost.
@@ -273,7 +274,13 @@ def export(
     call_member(
         context.obj,
         lambda member: member.models.export(
-            model_source(model, version), out, data=data, trained_only=trained_only, peft=peft, accept=accept or ()
+            model_source(model, version),
+            out,
+            data=data,
+            trained_only=trained_only,
+            peft=peft,
+            environment=environment,
+            accept=accept or (),
         ),
     )
     console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)

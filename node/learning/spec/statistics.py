@@ -205,6 +205,11 @@ def combine(recipe: Recipe, blobs: Mapping[OrgId, bytes], *, withheld: bool = Tr
             # With a starting model, members report only declared categories, which an open column need not have.
             is_fixed = isinstance(column, Categorical) and column.open and recipe.start is not None
             is_reported = bool(categories[column.name]) or is_fixed
+        if withheld and not is_reported and column.name not in recipe.sources:
+            raise LearnerError(
+                f"No member has {VALUES_MIN} values of the history feature {column.name}. If the logs are too short "
+                "for it, remove that lag or window from [[recipe.history.features]]."
+            )
         if withheld and not is_reported:
             raise LearnerError(
                 f"No member has enough values in column {column.name}. Remove it from the recipe: at least one member "

@@ -15,7 +15,7 @@ from torch import nn
 
 import lepton
 from node.base.findings.acceptance import FindingError
-from node.learning.evaluation.predict import judge
+from node.learning.evaluation.predict import judge, predict
 from node.learning.spec.modelfile import open_model
 from tests.members.test_simulation import MLP, network_job
 from tests.tools.tree_jobs import HEADER, tree_job, tree_rows
@@ -184,6 +184,20 @@ def table(tmp_path):
 def job_file(table, job):
     (file := table.with_name("job.json")).write_text(json.dumps(job))
     return file
+
+
+def test_the_model_remembers_a_missing_code_of_all_sites(tmp_path):
+    rows, out = tmp_path / "rows.csv", tmp_path / "model.safetensors"
+    rows.write_text("dose,level\n" + "".join(f"{row % 10},{(row % 10 or 20) + row % 3}\n" for row in range(400)))
+    recipe = {"label": {"kind": "numeric", "name": "level"}, "columns": [{"kind": "numeric", "name": "dose"}]}
+    recipe |= {"model": {"kind": "trees"}, "seed": 0}
+    job = {"name": "levels", "purpose": "tests", "rounds": 3, "recipe": recipe}
+    (new := tmp_path / "new.csv").write_text("id,dose\na,0\nb,\nc,1\n")
+
+    lepton.simulate(job_file(rows, job), rows, sites=2, read_as=["missing=dose=0"], out=out, quiet=True)
+
+    coded, empty, real = predict(out.read_bytes(), new)
+    assert coded == empty != real
 
 
 @pytest.mark.tier("release")
