@@ -11,6 +11,7 @@ from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.findings.acceptance import FindingError
 from node.base.messages import Message, has_code
+from node.core.permits.slots import InputSlot
 from node.edge.rpc import AWAITS_SECOND
 from node.testing.cluster import Cluster
 from tests.members.test_scripts import SETTINGS, WAIT_S, finished
@@ -59,11 +60,15 @@ async def test_a_member_that_discards_the_global_model_waits_for_both_approvers_
         def reason_to_hold():
             return holder.up.training.status()["failing_jobs"].get(job.id, "")
 
-        def committed():
-            shown = cluster["m1"].up.backend.jobs(job.transaction)[0]
-            return shown["training_round"], shown["awaited"]
+        def awaited():
+            return cluster["m1"].up.backend.jobs(job.transaction)[0]["awaited"]
 
-        await cluster.until(lambda: reason_to_hold() and committed() == (2, ["m2"]), WAIT_S)
+        def rounds_sent():
+            """The ledger's round doesn't show this, because a member trains round 2 while round 1 is still closing."""
+            journal = journal_of(holder.folder).read()
+            return [number for number in (1, 2, 3) if journal.release(InputSlot(job.transaction, number).key)]
+
+        await cluster.until(lambda: reason_to_hold() and awaited() == ["m2"], WAIT_S)
         await cluster.kill("m2")
         await cluster.restart("m2")
         await cluster.until(reason_to_hold, WAIT_S)
@@ -86,11 +91,12 @@ async def test_a_member_that_discards_the_global_model_waits_for_both_approvers_
         with pytest.raises(FindingError, match="both approvers must"):
             await by(BEN, second.approvals.confirm(job.id))
         assert reason_to_hold()
-        assert committed() == (2, ["m2"])
+        assert (rounds_sent(), awaited()) == ([1], ["m2"])
 
         await by(BEN, second.approvals.confirm(job.id, accept=[CODE]))
         await finished(cluster, job)
 
+        assert rounds_sent() == [1, 2, 3]
         assert len(events(holder, "findings-accepted")) == 2
         assert await second.inbox() == []
         assert (await first.jobs.get(job.id))["state"] == "done"
