@@ -1,7 +1,7 @@
 """Folders that a released Lepton wrote open whole: the chain, the vault, what was fetched, and the models.
 
 Each archive in `released/` is a stopped network of four hospitals, named after the commit that wrote it. CI opens and
-verifies every release, but starts daemons only for the oldest and the newest. The release tier starts them for all.
+verifies every release, but starts daemons only for the newest. The release tier starts them for all.
 The daemons of d1f2e36 were killed with SIGKILL in the middle of a round, so its ledgers still have write-ahead logs.
 """
 
@@ -455,7 +455,7 @@ async def test_the_released_permits_are_kept(network: Path) -> None:
     await assert_permits_are_kept(network, network / "cleveland")
 
 
-@pytest.mark.parametrize("release", sample(since("d776710"), "d776710", NEWEST))
+@pytest.mark.parametrize("release", sample(since("d776710"), NEWEST))
 def test_the_released_backup_restores(network: Path, tmp_path: Path) -> None:
     folder, passphrase = tmp_path / "restored", network / "cleveland" / "passphrase"
     restore = ("restore", network / "cleveland.backup", "--passphrase-file", passphrase)
@@ -497,9 +497,8 @@ async def upgrade(network: Path, site, protocol: int) -> None:
 @pytest.mark.parametrize(
     ("release", "stops_early"),
     [
-        (OLDEST, False),
         (NEWEST, False),
-        *(in_release(release, False) for release in RELEASES[1:-1]),
+        *(in_release(release, False) for release in RELEASES[:-1]),
         *(in_release(release, True) for release in ("88e1904", "05d26f6", "8f57c5c")),
     ],
 )
@@ -552,7 +551,7 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
     tools.assert_clean(site.logs())
 
 
-@pytest.mark.parametrize("release", sample(RELEASES, NEWEST))
+@pytest.mark.tier("release")
 def test_two_members_refound_the_network(network: Path, release: str, tools) -> None:
     founders, file = ("budapest", "cleveland"), network / "refounding"
     # A member that has left can no longer do this.

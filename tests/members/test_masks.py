@@ -42,6 +42,7 @@ async def test_each_approver_must_accept_a_job_of_three_without_masks(tmp_path):
         assert (await network["a"].jobs.get(job))["approved"] == ["b"]
 
 
+@pytest.mark.tier("release")
 async def test_masks_follow_the_number_of_participants_of_a_continued_job(tmp_path):
     async with Network(tmp_path, data=write_sites(tmp_path, "abc")) as network:
         jobs = network["a"].jobs

@@ -71,6 +71,7 @@ async def start_until_paused(cluster, stack, job_file, paused, data):
     return clients, job
 
 
+@pytest.mark.tier("release")
 async def test_totals_survive_a_restart_and_stay_the_same_for_other_participants(job_file, paused, tmp_path):
     job_file.write_text(job_file.read_text().replace('secure = "auto"', "secure = false"))
 

@@ -22,6 +22,7 @@ from node.tables.readstat.column_count import columns_min
 from node.tables.workbook import read_workbook
 from tests.tools import oversized
 from tests.tools.oversized import MIB, TABLE, json_keys, merged, patched, text_row, workbook
+from tests.tools.variants import in_release
 
 pytestmark = pytest.mark.tier("ci")
 
@@ -230,7 +231,7 @@ def test_shared_strings_are_read_without_phonetic_guides(tmp_path):
     assert read(tmp_path / "rows.xlsx")[0].to_pydict() == {"x": ["東京"], "y": ["a\rb"]}
 
 
-@pytest.mark.parametrize("cell", ["a" * 200_000, "a\n" * 300_000, "a\n" * 5 * MIB, "7" * 5_000], ids=len)
+@pytest.mark.parametrize("cell", ["a" * 200_000, "a\n" * 300_000, in_release("a\n" * 5 * MIB), "7" * 5_000], ids=len)
 def test_a_long_cell_in_the_first_rows_of_a_csv_file_is_read(tmp_path, cell):
     (tmp_path / "rows.csv").write_text(f'id,note\n1,x\n2,"{cell}7"\n3,x\n4,x\n,"{cell}7"\n')
 
