@@ -42,7 +42,7 @@ _LONG_CODES: Final = np.array(
 )
 """The magnitudes of codes with at least two digits, such as 97, 888 and 999.9."""
 _SIXES: Final = tuple(nines / 9 * 6 for nines in _NINES)
-"""Such a code is too rare to be suspected among real values, such as a common tax rate of 666."""
+"""These codes are rare, so they are suspected only far beyond the other values. A tax rate of 666 is real."""
 _NEVER_ZERO: Final = re.compile(
     "(rest(ing)?|serum|plasma|blood|total|fasting|mean|max|body|baseline|systolic|diastolic)*"
     "(chol(esterol|esterin)?|totchol|[hl]dl|triglycerides?|glucose|creatinine|albumin|ha?emoglobin|hba[c]|bmi|massindex"
@@ -262,6 +262,8 @@ def _is_detached(rest: _Histogram, codes: _Histogram) -> bool:
         return bool(code > 10 * span)
     if gap >= span * (1 if has_nines and not is_short else 3):
         return rest.total >= NEIGHBORS and (has_nines or run.total > 1 or gap >= 10 * span or len(codes) > 1)
+    if code in _SIXES:
+        return False
     return len(rest) >= NEIGHBORS and _gap_evidence(rest, run, span) >= EVIDENCE_MIN * (1 if has_nines else 2)
 
 

@@ -32,6 +32,7 @@ def column(values, extra):
     ("name", "values", "codes"),
     [
         ("age", AGES, {999: 1}),
+        ("age", AGES, {666: 5}),
         ("age", AGES, {998: 1, 999: 60}),
         ("age", AGES, {-99: 7, 999: 12}),
         ("age", AGES, {-9: 20, -8: 3, -7: 1}),
@@ -89,6 +90,7 @@ def test_codes_are_found_with_their_row_counts(name, values, codes):
         ("price", [], {199: 30, 299: 50, 399: 20, 499: 20, 999: 15}),
         ("tax", AGES * 5, {666: 130, 711: 5}),
         ("tax", np.arange(190, 470, 10), {666: 37, 711: 1}),
+        ("tax", np.arange(190, 470, 3), {666: 37}),
         ("cylinders", [], {3: 4, 4: 200, 5: 3, 6: 80, 8: 100}),
         ("children", [], {0: 890, 1: 320, 2: 42, 3: 20, 4: 22, 5: 6, 8: 9}),
         ("delinquencies", [], {0: 2551, 1: 17, 2: 2, 9: 1}),
