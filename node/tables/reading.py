@@ -10,7 +10,7 @@ command passes those notes to `require_accepted` before it acts.
 """
 
 from collections import Counter, deque
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import Any
@@ -51,7 +51,13 @@ from node.tables.remarks import LAST_ROWS, last_row, last_rows, slice_batch, wit
 from node.tables.repeated_names import require_unambiguous, with_distinct_names
 from node.tables.rows import Rows
 from node.tables.sources import TableSource
-from node.tables.sum_rows import captioned_row_warnings, sum_row_warnings, summary_row_warnings
+from node.tables.sum_rows import (
+    SMALL_BYTES_MAX,
+    numeric_columns,
+    sum_row_warnings,
+    summary_row_warnings,
+    towering_columns,
+)
 
 
 def open_rows(
@@ -258,20 +264,22 @@ class _Scan:
     last_row: int = 0
     """The last data row. Only totals and footnotes follow it."""
     has_remarks: bool = False
-    head: Batch | None = None
-    """The first few rows of a hand-editable table that are not empty."""
     tail: Batch | None = None
-    """Likewise, its last rows, including any totals and footnotes."""
+    """The last rows of a hand-editable table that are not empty, including any totals and footnotes."""
+    small: list[Batch] | None = field(default_factory=list)
+    """Likewise, all its rows. None if the table is too large to keep."""
     empty: list[int] = field(default_factory=list)
     doubts: dict[str, str] = field(default_factory=dict)
     kept: deque[Batch] = field(default_factory=deque)
     """The non-empty rows, if the second pass is not to parse the file again."""
 
-    def note_ends(self, batch: Batch) -> None:
-        """Update `head` and `tail`. The last batch can be short, as when a file ends without a line break."""
-        if self.head is None:
-            self.head = slice_batch(batch, 0, LAST_ROWS)
+    def keep_for_totals(self, batch: Batch) -> None:
+        """Update `tail` and `small`. The last batch can be short, as when a file ends without a line break."""
         self.tail = last_rows(self.tail, batch, 2 * LAST_ROWS)
+        if self.small is not None:
+            self.small.append(batch)
+            if sum(kept.cells.nbytes for kept in self.small) > SMALL_BYTES_MAX:
+                self.small = None
 
     def take_kept(self) -> Iterator[Batch]:
         while self.kept:
@@ -334,7 +342,7 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Se
         if non_empty is not batch:
             scan.empty += np.setdiff1d(batch.rows, non_empty.rows, assume_unique=True).tolist()
         if table.is_hand_editable and len(non_empty.rows):
-            scan.note_ends(non_empty)
+            scan.keep_for_totals(non_empty)
         if kept_columns is not None:
             scan.kept.append(replace(non_empty, cells=non_empty.cells.select(kept_columns)))
         scan.rows = max([scan.rows, *batch.rows[-1:].tolist(), *(row.row for row in batch.broken[-1:])])
@@ -365,12 +373,19 @@ def _layout_notes(
     if source.kind == "xlsx" and read_as.has_legacy_layout and (reason := _why_misread(source, table, scan, read_as)):
         return [misread_warning(reason)]
     notes += summary_row_warnings([shown for row, shown in table.summary_rows.items() if row <= scan.last_row])
-    if scan.head is not None and scan.tail is not None:
-        head = _data_rows(scan.head, scan)
-        tail = last_rows(None, _data_rows(scan.tail, scan), LAST_ROWS)
-        sums = sum_row_warnings(tail, _non_empty(table), notations)
-        notes += sums or captioned_row_warnings((head, tail), notations)
-    return notes
+    return [*notes, *_total_notes(table, scan, notations)]
+
+
+def _total_notes(table: RawTable, scan: _Scan, notations: Mapping[str, Notation]) -> list[str]:
+    if scan.tail is None:
+        return []
+    batches: Iterable[Batch]
+    if scan.small is None:
+        batches, names = _non_empty(table), towering_columns(_data_rows(scan.tail, scan), notations)
+    else:
+        batches, names = scan.small, numeric_columns(notations)
+    scan.small = None
+    return sum_row_warnings((_data_rows(batch, scan) for batch in batches), names, notations)
 
 
 def _why_misread(source: TableSource, table: RawTable, scan: _Scan, read_as: ReadAs) -> str | None:

@@ -143,8 +143,7 @@ DECLARED: Final = (
     Declaration(
         "possible-total",
         Outcome.STOPS,
-        "The last row equals the sum of the rows above it, or a row near either end is labelled as a total. If it is "
-        "a total, delete it.",
+        "A row equals the sum of all rows above it, or below it. If it is a total or a subtotal, delete it.",
     ),
     Declaration(
         "qualtrics-header",

@@ -21,12 +21,12 @@ class DaemonRefused(OperatorError):
     """The daemon refused the call; the message is the daemon's."""
 
 
-class _StoppedByFinding(DaemonRefused, FindingError):
+class StoppedByFinding(DaemonRefused, FindingError):
     """A caller needn't know whether the daemon or the client has made the finding."""
 
 
 def refusal_error(message: str) -> DaemonRefused:
     """The exception for the daemon's refusal. If a finding has caused it, it is also a `FindingError`."""
     if unaccepted([message], ()):
-        return _StoppedByFinding(message)
+        return StoppedByFinding(message)
     return DaemonRefused(message)

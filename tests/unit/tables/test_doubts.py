@@ -13,6 +13,7 @@ from node.app.authoring.drafts.job import JobDraftError, draft_from_rows
 from node.base.findings.acceptance import unaccepted
 from node.base.messages import is_detail, is_warning
 from node.tables import file_source, open_rows, parse_read_as
+from node.tables.sum_rows import SMALL_BYTES_MAX
 from node.tables.writing import open_writer
 
 pytestmark = pytest.mark.tier("ci")
@@ -94,28 +95,41 @@ MEN = [f"{age},M,{age / 2}" for age in range(50, 60)]
 
 
 @pytest.mark.parametrize(
-    ("rows", "row"),
+    ("rows", "totals"),
     [
-        ([*WOMEN, "445,F Total,222.5", *MEN, "545,M Total,272.5", "990,Grand Total,495"], 22),
-        ([*WOMEN, "445,F Ergebnis,222.5", *MEN, "545,M Ergebnis,272.5", ",Total,495"], 22),
-        ([*WOMEN, *MEN, "990,Total,495", "49.5,Average,24.75"], 21),
-        (["990,Total,495", *WOMEN, *MEN], 1),
+        ([*WOMEN, "445,F Total,222.5", *MEN, "545,M Total,272.5", "990,Grand Total,495"], "11, 22"),
+        ([*WOMEN, "445,,222.5", *MEN, "545,,272.5", ",Total,495"], "11, 22"),
+        (["445,F,222.5", *WOMEN, "545,M,272.5", *MEN], "1, 12"),
+        ([*WOMEN, "445,Total,222.5", *MEN], "11"),
+        ([*WOMEN, *MEN, "990,Total,495", "49.5,Average,24.75"], "21"),
+        (["990,All,495", *WOMEN, *MEN], "1"),
     ],
-    ids=["subtotals", "subtotals above a skipped total", "above an average", "below the header"],
+    ids=["subtotals", "above a skipped total", "pivot table", "rows added later", "above an average", "first row"],
 )
-def test_a_total_that_is_not_the_last_row_stops(tmp_path, rows, row):
+def test_totals_stop_wherever_they_are(tmp_path, rows, totals):
     (tmp_path / "rows.csv").write_text("\n".join(["age,sex,bmi", *rows]))
 
     (stop,) = unaccepted(open_rows(file_source(tmp_path / "rows.csv")).notes, ())
 
-    assert (stop.code, stop.fields["row"]) == ("possible-total", str(row))
+    assert (stop.code, stop.fields["row"]) == ("possible-total", totals)
 
 
-@pytest.mark.parametrize("last", [["61,Total hip,30"], ["61,Total hip,300"], ["610,Total,300", "620,Total,310"]])
-def test_a_category_with_the_word_total_does_not_stop(tmp_path, last):
-    (tmp_path / "rows.csv").write_text("\n".join(["age,surgery,days", *WOMEN, *MEN, *last]))
+@pytest.mark.parametrize("last", ["61,Total hip,30", "610,Total,300"])
+def test_a_row_that_is_no_sum_does_not_stop(tmp_path, last):
+    (tmp_path / "rows.csv").write_text("\n".join(["age,surgery,days", *WOMEN, *MEN, last]))
 
     assert unaccepted(open_rows(file_source(tmp_path / "rows.csv")).notes, ()) == []
+
+
+def test_the_total_of_a_large_table_stops(tmp_path):
+    count = SMALL_BYTES_MAX // 100
+    rows = [f"{'x' * 100},{at % 7}" for at in range(count)]
+    total = sum(at % 7 for at in range(count))
+    (tmp_path / "rows.csv").write_text("\n".join(["note,cost", *rows, f"all,{total}"]))
+
+    (stop,) = unaccepted(open_rows(file_source(tmp_path / "rows.csv")).notes, ())
+
+    assert stop.fields["row"] == str(count + 1)
 
 
 def test_parts_that_differ_stop_only_a_reader_of_that_column(tmp_path):

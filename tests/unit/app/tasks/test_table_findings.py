@@ -59,3 +59,15 @@ def test_a_missing_code_stops_a_prediction_until_it_is_accepted(tmp_path):
         prepared(tmp_path, task.format("coded.csv"))
     with accepting(["missing-codes-suspected"]):
         assert prepared(tmp_path, task.format("coded.csv")).items == 3
+
+
+@pytest.mark.parametrize("program", ["train", "validate"])
+def test_a_missing_code_stops_training(tmp_path, program):
+    write_weights(tmp_path / "clean.csv")
+    write_weights(tmp_path / "coded.csv", *[999] * 8)
+    (tmp_path / "job.json").write_text(json.dumps({"name": "doses", "purpose": "tests", "rounds": 1, "recipe": RECIPE}))
+    task = f'program = "{program}"\nsplit = 1\nfiles = ["job.json", "{{}}"]'
+
+    assert prepared(tmp_path, task.format("clean.csv")).items == 1
+    with pytest.raises(FindingError, match=r"coded\.csv: column weight has 999 in 8 rows"):
+        prepared(tmp_path, task.format("coded.csv"))
