@@ -26,7 +26,11 @@ async def test_a_job_trains_the_model_of_explicit_values(tmp_path, recipe):
             for org, spelling in spellings.items():
                 network.files[org].write_text(rows(*spelling))
             columns = [{"kind": "numeric", "name": "age"}, {"kind": "boolean", "name": "smoker"} | options]
-            job = await network.run(job_of(recipe | {"columns": columns, "held_out": False}))
+            terms = job_of(recipe | {"columns": columns, "held_out": False})
+            if recipe is LOGISTIC:
+                # Masked updates are dithered, so two jobs would differ in their last digits.
+                terms["aggregation"] = {"secure": False}
+            job = await network.run(terms, accept=["updates-unmasked"])
             models.append(model_of(job)[1])
 
     assert models[0] == models[1]

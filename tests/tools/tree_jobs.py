@@ -119,9 +119,9 @@ class TreeMembers:
         await self.cluster.until(lambda: all(map(has_ended, self.cluster.running)), 120)
         return await self.clients["m1"].jobs.get(id_)
 
-    async def run(self, job: Mapping[str, Any] | Path) -> Any:
+    async def run(self, job: Mapping[str, Any] | Path, accept=()) -> Any:
         """Propose and approve a job, and return it once it is done."""
-        await self.approve(id_ := await self.propose(job))
+        await self.approve(id_ := await self.propose(job), accept)
         details = await self.ended(id_)
         assert details["state"] == "done", details["reason"]
         return details
