@@ -8,6 +8,7 @@ from typing import Final
 
 from node.api.compute.archive import archive_name
 from node.api.errors import InvalidArgument
+from node.api.remote.errors import NeedsServer
 from node.api.remote.forwarding import RemoteSession, remote
 from node.api.resources import Resources
 from node.api.session import run_in_thread
@@ -40,7 +41,9 @@ class RemoteTasks(Tasks):
 
     _session: RemoteSession
 
-    async def run(self, file: Path | str) -> Outcome:
+    async def run(self, file: Path | str, *, accept: Sequence[str] = ()) -> Outcome:
+        if accept:
+            raise NeedsServer("accepting a finding in a task's tables")
         task = await run_in_thread(lambda: _read_task(Path(file)))
         uploads = [await self._session.connection.upload(path, path.name) for path in task.files]
         outcome: Outcome = await self._session.call("tasks.run", text=task.text, source=task.source, files=uploads)
