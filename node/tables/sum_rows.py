@@ -5,6 +5,7 @@ first subtotal does so too, and each further one sums the rows since the last.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import product
 from typing import Any, Final
 
 import numpy as np
@@ -23,10 +24,11 @@ SMALL_BYTES_MAX: Final = 4 << 20
 _COLUMNS_MAX: Final = 32
 _LARGE_COLUMNS_MAX: Final = 4
 _LARGE_FACTOR_MIN: Final = 10
-_TOTALS_MAX: Final = 100
-_TERMS_MIN: Final = 3
-_INNER_TERMS_MIN: Final = 10
-"""The terms that the first subtotal needs, over all its columns. Any row could be one, which invites coincidences."""
+_TOTALS_MAX: Final = 10
+_ROWS_SHOWN_MAX: Final = 5
+_LAST_TERMS_MIN: Final = 3
+_EVIDENCE_MIN: Final = 8
+"""The additions that must come out right, over all totals and columns. Any row could be a sum by coincidence."""
 _TOLERANCE: Final = 1e-3
 """Relative. An export rounds each cell, and their total, separately."""
 _NUMBER: Final = r"^[+-]?([0-9]{1,30}(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,2})?$"
@@ -58,50 +60,62 @@ def sum_row_warnings(batches: Iterable[Batch], names: Sequence[str], notations: 
     if not blocks:
         return []
     rows, values = np.concatenate(numbers), np.concatenate(blocks, axis=1)
-    for order in (slice(None), slice(None, None, -1)):
-        totals, is_summed = _totals(values[:, order])
+    # An early coincidence would hide a later total, so the search with small first groups comes second.
+    for first_terms_min, order in product((_EVIDENCE_MIN, 1), (slice(None), slice(None, None, -1))):
+        totals, is_summed = _totals(values[:, order], first_terms_min)
         if totals:
             columns = [name for name, is_sum in zip(names, is_summed, strict=True) if is_sum]
             return [_finding(sorted(rows[order][totals].tolist()), columns)]
     return []
 
 
-def _totals(values: Floats) -> tuple[list[int], NDArray[np.bool_]]:
-    """The positions of the rows that sum those before them, and which columns do. `values` is (columns, rows)."""
+def _totals(values: Floats, first_terms_min: int) -> tuple[list[int], NDArray[np.bool_]]:
+    """The positions of the rows that sum those since the last such row, and which columns do.
+
+    `values` has the shape (columns, rows). No position is returned if the sums could be a coincidence.
+    """
     totals: list[int] = []
     is_summed = np.zeros(len(values), dtype=bool)
     start = 0
+    # A sum that recurs counts once, because an index such as 1, 2, 3, 1, 2, 3 has many.
+    additions: dict[bytes, int] = {}
     while start < values.shape[1] and len(totals) < _TOTALS_MAX:
-        is_total, is_sum = _sums_of_earlier_rows(values[:, start:], follows_total=bool(totals))
+        terms = _terms_of_sums(values[:, start:])
+        sums = np.count_nonzero(terms, axis=0)
+        numbers = np.count_nonzero(values[:, start:], axis=0)
+        is_total = 2 * sums > numbers
+        if not totals:
+            is_total &= terms.sum(axis=0) >= first_terms_min
+        # Only one row is last, so it needs less evidence. It may also have means.
+        is_last_total = not totals and 3 * np.count_nonzero(terms[:, -1] >= _LAST_TERMS_MIN) >= max(1, numbers[-1])
+        if is_last_total:
+            return [values.shape[1] - 1], terms[:, -1] > 0
         if not is_total.any():
             break
         at = int(is_total.argmax())
         totals.append(start + at)
-        is_summed |= is_sum[:, at]
+        is_sum = terms[:, at] > 0
+        is_summed |= is_sum
+        additions[values[is_sum, start + at].tobytes()] = int(terms[:, at].sum() - sums[at])
         start += at + 1
+    if sum(additions.values()) < _EVIDENCE_MIN:
+        totals = []
     return totals, is_summed
 
 
-def _sums_of_earlier_rows(values: Floats, *, follows_total: bool) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
-    """Which rows are totals of all earlier ones, and which cells are such sums."""
-    sizes, is_number = np.abs(values), values != 0
-    terms = np.cumsum(is_number, axis=1) - is_number
+def _terms_of_sums(values: Floats) -> NDArray[np.int64]:
+    """For each cell that equals the sum of all earlier ones, how many of those are not 0. For the others, 0."""
+    sizes = np.abs(values)
+    is_number = values != 0
     earlier = np.cumsum(values, axis=1) - values
-    is_sum = is_number & (terms >= (1 if follows_total else _TERMS_MIN))
-    is_sum &= np.abs(earlier - values) <= _TOLERANCE * sizes
+    is_sum = is_number & (np.abs(earlier - values) <= _TOLERANCE * sizes)
     # A running sum of values with both signs meets some later value by chance.
     is_sum[:, :-1] &= (np.cumsum(sizes, axis=1) <= 3 * sizes)[:, :-1]
-    sums, numbers = is_sum.sum(axis=0), is_number.sum(axis=0)
-    is_total = 2 * sums > numbers
-    if not follows_total:
-        is_total &= (terms * is_sum).sum(axis=0) >= _INNER_TERMS_MIN
-    # The last row may also have means, but one sum among many numbers is a coincidence.
-    is_total[-1] = sums[-1] > 0 and 3 * sums[-1] >= numbers[-1]
-    return is_total, is_sum
+    return np.where(is_sum, np.cumsum(is_number, axis=1) - 1, 0)
 
 
 def _finding(rows: Sequence[int], columns: Sequence[str]) -> str:
-    fields = {"row": listed([str(row) for row in rows], "rows"), "columns": listed(columns)}
+    fields = {"row": ", ".join(map(str, rows[:_ROWS_SHOWN_MAX])), "columns": listed(columns)}
     if len(rows) == 1:
         return Message.finding(
             "possible-total",
@@ -110,8 +124,8 @@ def _finding(rows: Sequence[int], columns: Sequence[str]) -> str:
         )
     return Message.finding(
         "possible-total",
-        "rows {row} are read as data, but each equals the sum of other rows in {columns}. If they are "
-        "subtotals, delete them",
+        "rows such as {row} are read as data, but each equals the sum of other rows in {columns}. If the table has "
+        "subtotals, delete all of them, at every level",
         **fields,
     )
 

@@ -32,6 +32,12 @@ DECLARED: Final = (
         Outcome.DETAIL,
         "The model file lacks a script's integer buffers, so an evaluation uses the values that the script gives them.",
     ),
+    Declaration(
+        "classes-lacking",
+        Outcome.STOPS,
+        "The data of a script's draft has fewer classes than its model has outputs, so it may number them differently "
+        "from other members. Give the script one list of all classes.",
+    ),
     Declaration("environment-used", Outcome.REPAIRS, "The program runs in the named virtual environment."),
     Declaration(
         "examples-not-scored",

@@ -114,9 +114,28 @@ def test_totals_stop_wherever_they_are(tmp_path, rows, totals):
     assert (stop.code, stop.fields["row"]) == ("possible-total", totals)
 
 
+@pytest.mark.parametrize("sizes", [[3] * 8, [1, 30, 20], [2, 4, 2, 5, 3]])
+def test_subtotals_of_small_groups_stop_with_one_column(tmp_path, sizes):
+    amounts, lines = iter(range(101, 1000, 7)), ["store,amount"]
+    for store, size in enumerate(sizes):
+        sales = [next(amounts) for _ in range(size)]
+        lines += [*(f"s{store},{sale}" for sale in sales), f"s{store} Total,{sum(sales)}"]
+    (tmp_path / "rows.csv").write_text("\n".join(lines))
+
+    (stop,) = unaccepted(open_rows(file_source(tmp_path / "rows.csv")).notes, ())
+
+    assert stop.fields["row"].startswith(f"{sizes[0] + 1}, ")
+
+
 @pytest.mark.parametrize("last", ["61,Total hip,30", "610,Total,300"])
 def test_a_row_that_is_no_sum_does_not_stop(tmp_path, last):
     (tmp_path / "rows.csv").write_text("\n".join(["age,surgery,days", *WOMEN, *MEN, last]))
+
+    assert unaccepted(open_rows(file_source(tmp_path / "rows.csv")).notes, ()) == []
+
+
+def test_a_repeating_index_does_not_stop(tmp_path):
+    (tmp_path / "rows.csv").write_text("patient,visit\n" + "".join(f"p{at // 3},{at % 3 + 1}\n" for at in range(90)))
 
     assert unaccepted(open_rows(file_source(tmp_path / "rows.csv")).notes, ()) == []
 

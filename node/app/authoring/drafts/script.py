@@ -14,7 +14,12 @@ import safetensors.numpy
 from node.app.authoring.drafts.pooled import pooled_lines
 from node.app.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles
 from node.app.authoring.drafts.script_arguments import portable_arguments
-from node.app.authoring.drafts.script_classes import listed_classes, output_classes, private_class_findings
+from node.app.authoring.drafts.script_classes import (
+    lacking_class_findings,
+    listed_classes,
+    output_classes,
+    private_class_findings,
+)
 from node.app.authoring.drafts.script_notes import file_notes, listed, model_notes, size_notes
 from node.app.authoring.drafts.script_pins import declared_pins
 from node.app.authoring.drafts.script_privacy import PRIVATE_NOTES, privacy_lines
@@ -105,8 +110,13 @@ class _Run:
     trace: Trace
     adapter: str
     """See `Adapter`. Empty if the model has none."""
-    classes: list[ClassList]
+    carried_classes: list[ClassList]
     needs_torchrun: bool = False
+
+    @property
+    def classes(self) -> list[ClassList]:
+        """The lists that the draft publishes."""
+        return output_classes(self.carried_classes, self.facts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +181,8 @@ def draft_script(
         tables = [] if run.facts.is_private else run.facts.all_tables(copy.sources)
         config = _model_config(script, words, code, copy, run, tables)
         notes = [*_run_notes(run, copy, metric_note), *doubts, *_variable_notes(copy, draft.extra, words)]
-        require_accepted([*notes, *_publishing_findings(run, copy, tables, words)])
+        lacking = lacking_class_findings(run.carried_classes, run.facts)
+        require_accepted([*notes, *lacking, *_publishing_findings(run, copy, tables, words)])
         if torchrun.SETTING in config and epsilon is None:
             notes.append(_CALLBACK_NOTE if config[torchrun.SETTING] == torchrun.CALLBACK else _RANKS_NOTE)
         lines = [
@@ -346,8 +357,7 @@ def _run_to_loop(
     layout = replace(process.introduction.layout, same=trace.same)
     layout, initial = without_buffers(layout, initial, buffers_from_sums(trace, start, scratch))
     facts = replace(process.introduction, layout=layout)
-    published = output_classes(decode_classes(classes), facts)
-    return _Run(facts, initial, metrics_in(reply), loaded, opened, trace, adapter.decode(), published)
+    return _Run(facts, initial, metrics_in(reply), loaded, opened, trace, adapter.decode(), decode_classes(classes))
 
 
 def _recipe_lines(

@@ -16,11 +16,33 @@ def output_classes(lists: Iterable[ClassList], facts: Introduction) -> list[Clas
 
     Any other belongs to a head that stays at each member, or isn't used as labels: an image folder may name patients.
     """
-    shapes = [shape for name, shape in facts.layout.parameters.items() if name not in facts.tables]
-    outputs = {int(rows[1]) for shape in shapes if (rows := re.search(r"\[(\d+)", shape))}
+    outputs = set(_output_sizes(facts))
     if 1 in outputs:
         outputs.add(2)  # One logit separates two classes.
     return [names for names in lists if len(names) > 1 and len(names) in outputs]
+
+
+def lacking_class_findings(lists: Sequence[ClassList], facts: Introduction) -> list[str]:
+    """A finding if the proposer's data seems to lack a class. Its list would then be wrong, and compared with none."""
+    sizes = _output_sizes(facts)
+    if not sizes or output_classes(lists, facts):
+        return []
+    outputs = sizes[-1]
+    # A much wider layer, such as an autoencoder's, doesn't score these classes.
+    counts = [len(names) for names in lists if 1 < len(names) < outputs <= 2 * len(names)]
+    if not counts:
+        return []
+    template = (
+        "the script's data has {count} classes, but its model has {outputs} outputs. If the script numbers the classes "
+        "that it finds, an output has different meanings at different members. Give it one list of all classes."
+    )
+    return [Message.finding("classes-lacking", template, count=counts[0], outputs=outputs)]
+
+
+def _output_sizes(facts: Introduction) -> list[int]:
+    """The first dimension of each averaged parameter that is no table, in the model's order."""
+    shapes = [shape for name, shape in facts.layout.parameters.items() if name not in facts.tables]
+    return [int(rows[1]) for shape in shapes if (rows := re.search(r"\[(\d+)", shape))]
 
 
 def private_class_findings(lists: Sequence[ClassList], published: Iterable[str]) -> list[str]:

@@ -8,7 +8,7 @@ import pytest
 from torch import nn
 from torch.utils.data import Dataset
 
-from node.app.authoring.drafts.script_classes import output_classes, private_class_findings
+from node.app.authoring.drafts.script_classes import lacking_class_findings, output_classes, private_class_findings
 from node.base.findings.acceptance import unaccepted
 from node.base.messages import Message
 from node.learning.script.carried_classes import carried_classes
@@ -73,6 +73,14 @@ def test_a_draft_publishes_only_names_that_fit_an_averaged_output(shapes, is_pub
     facts = Introduction(10, 0, 1, evaluates=False, layout=layout, tables=["table.weight"])
 
     assert output_classes([PETS], facts) == [PETS] * is_published
+
+
+@pytest.mark.parametrize(("outputs", "stops"), [(3, False), (4, True), (784, False)])
+def test_a_draft_stops_if_its_data_lacks_a_class(outputs, stops):
+    shapes = {"body.weight": "float32[5, 9]", "head.weight": f"float32[{outputs}, 5]"}
+    facts = Introduction(10, 0, 1, evaluates=False, layout=Layout(shapes, {}, {}, [], [], None, is_complete=True))
+
+    assert [note.code for note in lacking_class_findings([PETS], facts)] == ["classes-lacking"] * stops
 
 
 def test_a_private_draft_stops_for_names_that_are_not_in_its_code():
