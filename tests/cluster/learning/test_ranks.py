@@ -238,7 +238,7 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data, with_fa
         # Each failure starts another rank, which imports torch.
         return
 
-    failing, _ = await pair.prepare({**program, "model": {**model, "config": {"fails": True}}}, data)
+    failing, _ = await pair.prepare({**program, "model": {**model, "config": model["config"] | {"fails": True}}}, data)
     await pair.assert_equal_round(failing, data)
     (failure,) = [line for line in pair.log if "workers failed" in line]
     assert "one process trains this round" in failure
