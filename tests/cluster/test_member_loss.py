@@ -187,6 +187,10 @@ def test_with_a_fourth_member_without_data_a_member_that_lost_its_keys_keeps_its
         net.run("east", "network", "withdraw", motion["id"])
         replace_north(net, 3)
         assert net.json("north", "keys", "show")["notes"] == []
+        # A job of three is masked, so it needs north, which gets nothing until its new keys are confirmed.
+        for org in ("east", "west"):
+            (keys,) = [permit for permit in net.json(org, "permit", "list") if permit["state"] == "unconfirmed"]
+            net.run(org, "permit", "confirm", keys["id"], "--yes")
 
         job = {"name": "ill", "purpose": "tests", "rounds": 1, "recipe": RECIPE}
         (tmp_path / "job.json").write_text(json.dumps(job))
