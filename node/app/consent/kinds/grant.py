@@ -3,28 +3,22 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from node.app.consent.entries.access_rules import GRANTS, counted
-from node.app.consent.entries.agreement_limit import AgreementLimit
-from node.app.consent.entries.comparisons import comparison_risks
-from node.app.consent.entries.grant_terms import requested_terms, stated_terms
+from node.app.consent.entries.grant_terms import stated_terms
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.stops import new_stops
-from node.app.consent.entries.unpublished_terms import decided_terms
-from node.app.consent.entries.version_numbers import new_pins
-from node.app.consent.kinds import remains
+from node.app.consent.kinds import granting, remains
 from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.interface import ON_LEDGER, PermitKind
-from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack, Target, nothing, titled
+from node.app.consent.kinds.method import Call, Method, Publishes, Row, TakesBack, Target, nothing
 from node.app.folder.first_approvals import Decision
-from node.app.text.grant_text import OUTSIDE_AGREEMENT, terms_document, terms_rows
+from node.app.text.grant_text import terms_document, terms_rows
 from node.base.codec import decode, encode
 from node.base.messages import Message
-from node.base.types import ZERO_DIGEST, Digest, OrgId, data_owner
+from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
-from node.ledger.system import head
 
 _ENDED_GRANTS: Final = ("refused", "revoked", "cancelled", "agreement-withdrawn")
 
@@ -38,14 +32,17 @@ class Grant(PermitKind):
 
     def methods(self) -> Mapping[str, Method]:
         request = Method(Publishes.DECISION, "access-requested", is_proposal=True)
-        grant = Method(Publishes.DECISION, "access-granted", consent=_grant_consent, permits=_granted)
+        grant = Method(Publishes.DECISION, "access-granted", consent=granting.grant_consent, permits=granting.granted)
         return {
             "access.request": request,
             "access.request-several": request,
             "access.grant": grant,
             "access.grant-terms": grant,
             "access.grant-agreed": Method(
-                Publishes.DECISION, "access-granted", consent=_agreed_consent, permits=_granted_as_agreed
+                Publishes.DECISION,
+                "access-granted",
+                consent=granting.agreed_consent,
+                permits=granting.granted_as_agreed,
             ),
             "access.close": Method(
                 Publishes.DECISION, event="closed-to-requests", takes_back=TakesBack("removal of {data}", nothing)
@@ -76,7 +73,10 @@ class Grant(PermitKind):
             "access.report-deletion": Method(Publishes.NOTHING),
             "access.seal": Method(Publishes.GATED),
             "sharing.authorize": Method(
-                Publishes.DECISION, "access-granted", consent=_authorization_consent, permits=_authorized
+                Publishes.DECISION,
+                "access-granted",
+                consent=granting.authorization_consent,
+                permits=granting.authorized,
             ),
             "sharing.unauthorize": Method(
                 Publishes.DECISION,
@@ -145,75 +145,6 @@ def revocation(shown: Shown, grant: Name, data: str, org: OrgId) -> list[Stop]:
     if shown.journal.stop(grant) is not None:
         return []
     return new_stops(shown.journal, [grant, *_barred(shown.journal, data, org)], ON_LEDGER)
-
-
-def _grant_consent(shown: Shown, call: access.Grant) -> Consent:
-    title = titled("request", call.request, "")
-    basis = access.basis(shown.state, call.request)
-    if basis is None or basis.operation is None:
-        return Consent("grant", title)
-    return Consent("grant", title, _consent_rows(shown, basis, _terms_of_call(shown, basis, call)))
-
-
-def _agreed_consent(shown: Shown, call: access.GrantAgreed) -> Consent:
-    basis = access.Basis(ZERO_DIGEST, call.data, call.recipient, None, call.purpose, call.granted.agreement)
-    return Consent("authorization", f"access for {call.recipient}", _consent_rows(shown, basis, call.granted))
-
-
-def _consent_rows(shown: Shown, basis: access.Basis, terms: access.GrantTerms) -> tuple[Row, ...]:
-    if (agreement := access.agreement_terms(shown.state, terms.agreement)) is not None:
-        terms = terms.within(agreement, basis.data)
-    document = terms_document(terms)
-    use = f"{', '.join(document['operations'])} by {basis.recipient}"
-    _, *limits = terms_rows(document)
-    risks = (("warning", risk) for risk in comparison_risks(shown, basis.data, basis.recipient, terms))
-    rows = (("data", basis.data), ("use", use), ("purpose", basis.purpose), *limits, *risks)
-    if document["agreement"] is not None:
-        return (*rows, ("agreement", document["agreement"]))
-    return (*rows, ("agreement", "none"), *_exception_rows(shown, basis.data, basis.recipient))
-
-
-def _exception_rows(shown: Shown, data: str, org: OrgId) -> Iterator[Row]:
-    """They make it another decision, so a first approval lapses if an agreement is signed before the second."""
-    if AgreementLimit(shown).applies(data, org):
-        yield "exception", OUTSIDE_AGREEMENT
-
-
-def _terms_of_call(shown: Shown, basis: access.Basis, call: access.Grant) -> access.GrantTerms:
-    """Never the ledger's record of the terms, which a quorum could have planted."""
-    return decided_terms(call) or requested_terms(shown.state, basis, head(shown.state).time_ms)
-
-
-def _granted(after: Shown, id_: Digest, call: access.Grant) -> Iterator[Entry]:
-    basis = access.basis(after.state, call.request)
-    assert basis is not None, "the call was accepted"
-    return _grant_entries(after, basis, _terms_of_call(after, basis, call))
-
-
-def _granted_as_agreed(after: Shown, id_: Digest, call: access.GrantAgreed) -> Iterator[Entry]:
-    terms = call.granted
-    basis = access.Basis(id_, call.data, call.recipient, terms.operations[0], call.purpose, terms.agreement)
-    return _grant_entries(after, basis, terms)
-
-
-def _grant_entries(after: Shown, basis: access.Basis, terms: access.GrantTerms) -> Iterator[Entry]:
-    permit = after.grant(basis, terms)
-    yield from new_pins(after, basis.data)
-    yield permit
-    yield from AgreementLimit(after).exceptions(permit)
-    yield from counted(after.journal, GRANTS, basis.id, basis)
-
-
-def _authorization_consent(shown: Shown, call: sharing.Authorize) -> Consent:
-    effect = f"{call.recipient} can fetch all versions, including later ones, for any use."
-    rows = (("data", call.data), ("effect", effect), *_exception_rows(shown, call.data, call.recipient))
-    return Consent("authorization", f"access for {call.recipient}", rows)
-
-
-def _authorized(after: Shown, id_: Digest, call: sharing.Authorize) -> Iterator[Entry]:
-    permit = after.grant(access.Basis(id_, call.data, call.recipient, None, "", None))
-    yield permit
-    yield from AgreementLimit(after).exceptions(permit)
 
 
 def _request_names(shown: Shown, call: access.Refuse | access.Revoke) -> Iterator[Name]:
