@@ -4,31 +4,35 @@ import asyncio
 import tempfile
 import time
 from collections.abc import Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.api.errors import InvalidArgument
-from node.api.session import Session
+from node.api.session import Question, Session
 from node.app.daemon.applicants import Applicant, Applicants
 from node.app.folder.creation import install_network, keep_cards, open_join_port
 from node.app.folder.introduction import (
     Introduction,
     Inviter,
     StoredIntroduction,
+    fork_message,
     introduction_file,
+    is_fork,
     parse_report,
     write_introduction,
 )
 from node.app.folder.settings import Folder
-from node.app.formats.invites import DAYS_MAX, Invite, InviteError, code_of, invite_to, parse_invite
+from node.app.formats.invites import DAYS_MAX, Invite, InviteError, code_of, invite_to, is_code_of, parse_invite
 from node.app.text.timestamps import DAY_MS
 from node.base.addresses import is_loopback
 from node.base.codec import DecodeError, decode, encode
+from node.base.messages import Message
 from node.base.ports import LinkError
 from node.base.types import Card, GenesisBody, PublicKey, chain_id, is_org_id
 from node.edge.rpc import DaemonUnreachable
-from node.edge.storage import FileError, check_card, read_card, read_genesis
+from node.edge.storage import FileError, SqliteReader, check_card, read_card, read_genesis
 
 if TYPE_CHECKING:
     from node.edge.discovery import Announcement
@@ -148,6 +152,8 @@ async def join(
     if is_newcomer and current is not None:
         _require_free_name(current, card)
     body = _install_genesis(session.folder, genesis_file, parsed)
+    if not is_newcomer and current is not None:
+        _require_same_history(Folder(session.folder), current)
     save_network(session.folder, network)
     keep_cards(session.folder, _newer_cards(cards, body))
     if current is None:
@@ -188,6 +194,13 @@ def _require_free_name(current: Introduction, own: Card) -> None:
             )
 
 
+def _require_same_history(folder: Folder, current: Introduction) -> None:
+    # A member with a damaged ledger needs an invite to download it again.
+    with suppress(OSError), closing(SqliteReader(folder.ledger, frozen=True)) as ledger:
+        if is_fork(current, ledger, ledger):
+            raise InviteError(fork_message(current))
+
+
 def _listed_card(current: Introduction | None, own: Card) -> Card | None:
     """The card with which the inviter lists this organisation as a member."""
     for card in () if current is None else current.cards:
@@ -211,15 +224,45 @@ def applicants(session: Session) -> list[Applicant]:
     return Applicants(Folder(session.folder).applicants).all()
 
 
-def card_named(session: Session, card: Path | str) -> Card:
-    """Load a card (public keys and addresses) from a file, or from the only applicant with this name."""
+def card_named(session: Session, card: Path | str, code: str | None) -> Card:
+    """Load a card (public keys and addresses) from a file, or from the only applicant with this name and code."""
     if Path(card).is_file() or not is_org_id(str(card)):
-        return read_card(Path(card))
-    matches = [applicant for applicant in applicants(session) if applicant.card.body.org == str(card)]
-    if len(matches) != 1:
-        problem = "there is no file or applicant named" if not matches else f"{len(matches)} applicants are named"
-        raise InvalidArgument(f"{problem} {card}: run lepton network applicants and pass the card's file")
-    return matches[0].card
+        matches = [read_card(Path(card))]
+    else:
+        matches = [applicant.card for applicant in applicants(session) if applicant.card.body.org == str(card)]
+    if not matches:
+        raise InvalidArgument(
+            f"there is no file or applicant named {card}: run lepton network applicants and pass the card's file"
+        )
+    if code is not None:
+        matches = [match for match in matches if is_code_of(code, match.body.organisation_key)]
+    if not matches:
+        raise InvalidArgument(
+            Message.error(
+                "applicant-code-differs",
+                "No vote was cast: the card doesn't have the verification code {code}. Ask the applicant for its code "
+                "again. If that is right, somebody else made the card for {card}.",
+                code=code,
+                card=Path(card).name,
+            )
+        )
+    if len(matches) > 1:
+        raise InvalidArgument(f"{len(matches)} applicants are named {card}: pass the right one's code with --code")
+    return matches[0]
+
+
+def confirm_codes(session: Session, cards: Sequence[Card]) -> None:
+    """Show the cards' verification codes, and ask whether to vote."""
+    notes = tuple(
+        Message.note(
+            "applicant-code",
+            "The verification code of {org} is {code}. Compare it with that organisation, for example by phone.",
+            org=card.body.org,
+            code=code_of(card.body.organisation_key),
+        )
+        for card in cards
+    )
+    session.confirm(Question(words="Vote in favour?", notes=notes))
 
 
 def _install_genesis(root: Path, genesis_file: bytes, parsed: Invite) -> GenesisBody:

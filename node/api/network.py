@@ -3,13 +3,14 @@
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
 from node.api import joining
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
-from node.api.joining import Invited, Joined, Nearby, card_named
+from node.api.joining import Invited, Joined, Nearby, card_named, confirm_codes
 from node.api.membership.about import confirm_about
 from node.api.session import Question, Session, accepted, warn_if_slow
 from node.api.shapes import Membership, Motion
@@ -18,6 +19,7 @@ from node.app.daemon.applicants import Applicant
 from node.app.folder.creation import create_solo_network
 from node.app.text.versions import installed_cel_version
 from node.base.codec import decode, encode
+from node.base.messages import has_code
 from node.base.types import Card, Digest, Height, Parameters, PublicKey, is_cel_version
 from node.edge.rpc import Outcome, topics
 from node.edge.rpc.calls import Calls
@@ -47,7 +49,7 @@ class Network:
 
         print((await member.network.invite()).line)
         # After east has joined with the invite:
-        vote = await member.network.admit("east")
+        vote = await member.network.admit("east", code="phtw-xkzt-qob3")
     """
 
     def __init__(self, session: Session) -> None:
@@ -82,6 +84,7 @@ class Network:
         Raises:
             InviteError: The invite is malformed or expired, or doesn't match the member's response. Or this member has
                 only a loopback address, and the inviter is on another machine. Or another member has its name.
+                Or the inviter's ledger is a fork of this member's.
             LinkError: None of the invite's addresses could be reached.
         """
         credentials_file = None if proxy_credentials_file is None else Path(proxy_credentials_file)
@@ -129,23 +132,32 @@ class Network:
         id_ = Digest(bytes.fromhex((await self.motion(motion))["id"]))
         return await self._session.submit(membership.NAME, "withdraw", membership.Withdraw(id_))
 
-    async def admit(self, card: Path | str) -> Vote:
+    async def admit(self, card: Path | str, *, code: str | None = None) -> Vote:
         """Vote to admit an organisation, given an applicant's name or a card file.
 
-        First verify its code or organisation key out of band, such as by phone. This member dials the card's addresses,
-        and the outcome's notes say whether they answer.
+        `code` is the verification code that the applicant gave you out of band, such as by phone. A card with another
+        code raises `InvalidArgument`. Without it, `confirm` gets the card's code before the vote. This member dials the
+        card's addresses, and the outcome's notes say whether they answer.
         """
-        (vote,) = await self.admit_all([card])
+        (vote,) = await self.admit_all([card], codes=None if code is None else [code])
         return vote
 
-    async def admit_all(self, cards: Sequence[Path | str]) -> list[Vote]:
-        """Vote to admit several organisations, each as in `admit`. If a name is unknown, no vote is cast.
+    async def admit_all(self, cards: Sequence[Path | str], *, codes: Sequence[str] | None = None) -> list[Vote]:
+        """Vote to admit several organisations, each as in `admit`. `codes` has one code for each card, in their order.
 
-        The votes get into one block, so that none of the newcomers has a vote on the others.
+        The votes get into one block, so that none of the newcomers has a vote on the others. If a name is unknown or a
+        code is wrong, no vote is cast.
         """
-        applicants = list(dict.fromkeys([await self._applicant(card) for card in cards]))
+        if codes is not None and len(codes) != len(cards):
+            raise InvalidArgument(
+                f"pass one code for each applicant, in the same order: {len(cards)}, not {len(codes)}"
+            )
+        named = [await self._applicant(card, code) for card, code in zip_longest(cards, codes or ())]
+        applicants = list(dict.fromkeys(named))
         if len({applicant.body.org for applicant in applicants}) < len(applicants):
             raise InvalidArgument("two of these cards have the same name: pass only one of them")
+        if codes is None:
+            confirm_codes(self._session, applicants)
         return await self._vote_together([membership.Admit(applicant) for applicant in applicants])
 
     async def suspend(self, org: str) -> Vote:
@@ -168,9 +180,12 @@ class Network:
             )
         return await self._vote(membership.Revoke(parse_org(org), PublicKey(raw)))
 
-    async def replace(self, card: Path | str) -> Vote:
-        """Vote to replace the card of a member whose keys were lost or stolen. `card` is as in `admit`."""
-        return await self._vote(membership.Replace(card_named(self._session, card)))
+    async def replace(self, card: Path | str, *, code: str | None = None) -> Vote:
+        """Vote to replace the card of a member whose keys were lost or stolen. The arguments are as in `admit`."""
+        replacement = card_named(self._session, card, code)
+        if code is None:
+            confirm_codes(self._session, [replacement])
+        return await self._vote(membership.Replace(replacement))
 
     async def adopt(self, cel_version: str, *, from_height: int) -> Vote:
         """Vote to evaluate contracts with another version of CEL from a height on."""
@@ -259,10 +274,12 @@ class Network:
         confirm_about(self._session, {"contact": contact} if contact else {})
         return await self._session.submit(membership.NAME, "contact", Contact(contact))
 
-    async def _applicant(self, card: Path | str) -> Card:
+    async def _applicant(self, card: Path | str, code: str | None) -> Card:
         try:
-            return card_named(self._session, card)
+            return card_named(self._session, card, code)
         except InvalidArgument as error:
+            if has_code(error.message, "applicant-code-differs"):
+                raise
             # An admitted applicant is no longer listed.
             states = {one["org"]: one["state"] for one in (await self.members())["members"]}
             if states.get(str(card)) in ("candidate", "member"):

@@ -156,6 +156,15 @@ def set_history(reader: Readable) -> Iterator[tuple[Height, MemberSet]]:
         yield Height(int(key.removeprefix(SET_PREFIX))), decode(MemberSet, value)
 
 
+def last_set_change(reader: Readable) -> Height | None:
+    """The height of the block that named the newest member set; None if that is the set of the genesis."""
+    keys = [key for key, _ in reader.scan(SET_PREFIX)]
+    if len(keys) < 2:
+        return None
+    first_height = int(keys[-1].removeprefix(SET_PREFIX))
+    return Height(first_height - 1)
+
+
 def members_at(reader: Readable, height: Height) -> MemberSet | None:
     """The members at a height, which may be at most one above the newest block; None below height 1."""
     return members_among(reader.scan(SET_PREFIX), height)

@@ -2,10 +2,15 @@
 
 import shutil
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from node.app.admin.daemon_status import daemon_info
+from node.app.admin.doctor.finding import Severity
+from node.app.admin.doctor.outbound import admission
 from node.app.folder.introduction import introduction_file, read_introduction, write_introduction
+from node.app.formats.invites import InviteError
 from node.base.codec import encode
 from node.base.ports import LinkError
 from node.base.types import Digest, Parameters
@@ -15,6 +20,7 @@ from node.engine.sync import Terms
 from node.engine.sync.requests import SnapshotsRequest
 from node.ledger.contracts.membership import Admit, Support
 from node.testing.cluster import NO_SNAPSHOTS, Cluster
+from tests.members.test_joining import introduced
 from tests.tools.invites import add_blocks, admit, apply, grow_to, inviting, leave, until_voting
 
 QUICK_ROUNDS = Parameters(round_timeout_ms=300)
@@ -134,6 +140,59 @@ async def test_roster_code_exposes_an_inviter_on_the_second_history(tmp_path):
 
         assert status(new)["roster"]["orgs"] == ["east", "evil", "new", "north"]
         assert status(new)["roster"]["code"] != status(cluster["east"])["roster"]["code"]
+
+
+async def test_second_history_with_the_same_roster_has_another_code_and_shows_as_a_fork(tmp_path):
+    async with Cluster(["north"], network="memory", parameters=QUICK_ROUNDS) as cluster:
+        await sign_second_history(cluster, tmp_path / "forged", 4)
+        await grow_to(cluster, "east", "evil", inviter="north")
+        await admit(cluster, "new", by=["north", "east", "evil"])
+        east = cluster["east"]
+        await cluster.until_height(cluster["evil"].height)
+        await switch_history(cluster, "evil", tmp_path / "forged")
+        await cluster.until(lambda: "new" in introduced(east))
+        introduction = introduction_file(east.folder.root).read_bytes()
+
+        async with inviting(cluster, "evil") as invite:
+            await apply(cluster, "new", invite)
+            with pytest.raises(InviteError, match=r"Fork: the inviting member's block \d+ is on another history"):
+                await apply(cluster, "east", invite)
+
+        assert introduction_file(east.folder.root).read_bytes() == introduction
+        false = read_introduction(cluster["new"].folder.root, cluster.genesis.body.digest)
+        new = await cluster.restart("new")
+        await cluster.until(lambda: status(new)["roster"] is not None)
+        assert status(new)["roster"]["orgs"] == status(east)["roster"]["orgs"]
+        assert status(new)["roster"]["code"] != status(east)["roster"]["code"]
+
+        # The daemon compares too, because it gets later checkpoints from the inviter by itself.
+        write_introduction(east.folder.root, false)
+        await cluster.until(lambda: "Fork" in (status(east)["download"] or ""))
+        (finding,) = admission(SimpleNamespace(ledger=None, daemon=daemon_info(await east.client.status())))
+        assert finding.severity is Severity.PROBLEM
+        async with inviting(cluster, "north") as invite:
+            await apply(cluster, "east", invite)
+        await cluster.until(lambda: status(east)["download"] is None)
+
+
+async def test_invite_from_a_longer_second_history_replaces_no_ledger(tmp_path):
+    snapshots = Terms(every=30, behind_max=4)
+    async with Cluster(["north"], network="memory", parameters=QUICK_ROUNDS, snapshots=snapshots) as cluster:
+        await sign_second_history(cluster, tmp_path / "forged", 30)
+        await true_history(cluster)
+        east = cluster["east"]
+        true_head = east.up.engine.replica.head_digest
+        await cluster.kill("east")
+        await switch_history(cluster, "evil", tmp_path / "forged")
+        async with inviting(cluster, "evil") as invite:
+            await apply(cluster, "east", invite)
+
+        await cluster.restart("east")
+        faults = record_faults(east)
+        await cluster.until(lambda: any("its history has other members" in reason for reason in faults))
+        await cluster.until(lambda: "Fork" in status(east)["download"])
+
+        assert east.up.engine.replica.head_digest == true_head
 
 
 async def test_false_checkpoint_holds_the_newcomer_only_until_another_invite():

@@ -8,6 +8,7 @@ from structlog.testing import capture_logs
 from typer.testing import CliRunner
 
 from node.api import Member
+from node.app.daemon.joining.roster import read_roster
 from node.app.folder.creation import LOOPBACK, create_member
 from node.app.folder.endpoints import Endpoints, change_endpoints
 from node.app.folder.introduction import read_introduction
@@ -18,6 +19,7 @@ from node.base.ports import LinkError
 from node.base.types import Parameters
 from node.cli.main import lepton
 from node.engine.sync import Terms
+from node.ledger.system import last_set_change
 from node.testing.cluster import Cluster
 from tests.tools.invites import add_blocks, admit, apply, grow_to, inviting, leave, until_voting, voters
 
@@ -83,6 +85,20 @@ async def test_newcomer_joins_pruned_members_by_a_snapshot(blocks_after_invite):
 
         assert west.up.store.chain.base() >= newest
         assert west.up.engine.conduct("east") is None
+        # A member that starts from a snapshot after the last change of the voters gets the same roster code.
+        code = status(east)["roster"]["code"]
+        changed_at = last_set_change(east.up.store.state)
+        await cluster.until(lambda: west.height >= east.height)
+        assert status(west)["roster"]["code"] == code
+        await add_blocks_between_snapshots(cluster, east, 7)
+        await cluster.until(lambda: east.up.store.chain.base() > changed_at)
+        await cluster.kill("west")
+        wipe(west.folder)
+        await cluster.restart("west")
+        await cluster.until(lambda: west.height >= east.height)
+        assert west.up.store.chain.base() > changed_at
+        assert status(west)["roster"]["code"] == code
+        assert read_roster(east.up.chain, east.up.store.state, east.up.store.chain)["code"] == code
 
 
 async def network_command(member, name):

@@ -292,7 +292,7 @@ class LedgerNode(ABC):
         )
         # Only now is it known whether the ledger's cards are recent enough to be pinned.
         self._recheck()
-        roster = RosterReport(self.org, self.chain, self.store.state, self.admission, self._is_behind)
+        roster = RosterReport(self.org, self.chain, self.store, self.admission, self._is_behind)
         new_address = NewAddress(self.org, self._folder, self.engine.replica, self.submitter.tell)
         self._joining: tuple[Capability, ...] = (self._checkpoint_sync, self.admission, roster, new_address)
 

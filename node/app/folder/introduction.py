@@ -10,13 +10,14 @@ from pathlib import Path
 from node.app.folder.creation import PEERS_MAX
 from node.app.folder.settings import Folder
 from node.base.codec import DecodeError, decode, encode
+from node.base.messages import Message
 from node.base.ports import ChainReader, LinkError, StateReader
 from node.base.types import Card, Digest, Header, is_org_id
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.ledger.cards import ADDRESSES_MAX
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
-from node.ledger.system import head
+from node.ledger.system import head, members_at
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +94,34 @@ def parse_report(raw: bytes, chain: Digest) -> Report:
     ):
         raise LinkError("the inviting member sent an invalid list of members")
     return report
+
+
+def is_fork(introduction: Introduction, state: StateReader, blocks: ChainReader) -> bool:
+    """Whether this ledger has another block at the checkpoint's height. Raises `OSError`.
+
+    A checkpoint above the ledger is left to the download, which fetches the headers between them.
+    """
+    checkpoint = introduction.checkpoint
+    if checkpoint is None or checkpoint.height > blocks.height():
+        return False
+    certified = blocks.certified_header(checkpoint.height)
+    if certified is not None:
+        return certified.header.digest != checkpoint.digest
+    # A ledger that began with a later snapshot lacks the header, but knows who voted on that block.
+    members = members_at(state, checkpoint.height)
+    return members is None or members.digest != checkpoint.members
+
+
+def fork_message(introduction: Introduction) -> str:
+    """What to tell the operator if the introduction's checkpoint is on another history than the ledger."""
+    assert introduction.checkpoint is not None, "only a checkpoint shows a fork"
+    return Message.error(
+        "download-forked",
+        "Fork: the inviting member's block {goal} is on another history than this member's ledger. Compare the roster "
+        "code with other members. If theirs is the same, run lepton network join with an invite from one of them. "
+        "Otherwise, share no data, and join again in a new folder.",
+        goal=introduction.checkpoint.height,
+    )
 
 
 def introduction_file(root: Path) -> Path:

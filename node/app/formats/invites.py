@@ -21,6 +21,8 @@ CHARACTERS_MAX = 1_024
 ADDRESSES_MAX = 4
 DAYS_MAX = 90
 """The maximum lifetime of an invite, limited because addresses and certificates change."""
+ROSTER_FORMAT = "v2"
+"""Starts a roster code. Codes of different formats cannot be compared, and those of 0.8.0 name none."""
 _CHECKSUM_BYTES = 4
 
 
@@ -80,15 +82,22 @@ def code_of(key: PublicKey | Digest) -> str:
     return _code(b"lepton/code\x00" + key, characters=12)
 
 
-def roster_code(chain: Digest, keys: Mapping[OrgId, PublicKey]) -> str:
-    """A 32-character code over the genesis and each member's name and organisation key.
+def is_code_of(text: str, key: PublicKey) -> bool:
+    """Whether a person has typed this key's code. Case, spaces and hyphens don't count."""
+    letters = "".join(text.lower().replace("-", " ").split())
+    return letters == code_of(key).replace("-", "")
+
+
+def roster_code(chain: Digest, block: Digest, keys: Mapping[OrgId, PublicKey]) -> str:
+    """A code over the genesis, a block with its history, and each member's name and organisation key.
 
     It has 160 bits. A founder chooses the roster, and so could search for any two rosters with one code, which takes
     only the square root of the work to match a given code.
     """
     # No name has a zero byte, and all keys have the same length.
     roster = b"".join(org.encode() + b"\x00" + keys[org] for org in sorted(keys))
-    return _code(b"lepton/roster\x00" + chain + roster, characters=32)
+    content = f"lepton/roster/{ROSTER_FORMAT}\x00".encode() + chain + block + roster
+    return f"{ROSTER_FORMAT}-{_code(content, characters=32)}"
 
 
 def _code(content: bytes, *, characters: int) -> str:

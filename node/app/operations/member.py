@@ -76,7 +76,7 @@ ROWS: Final = (
         "audit.export", Rule(("auditor",)), "records", Read("The audit trail as CSV.", bytes, optional=_TRAIL_FILTERS)
     ),
     Operation("network.invite", ADMIN, "ledger", form=Form(optional={"days": Number})),
-    Operation("network.admit", ADMIN, "ledger", form=Form({"card": FormFile})),
+    Operation("network.admit", ADMIN, "ledger", form=Form({"card": FormFile}, optional={"code": Text})),
     Operation("network.support", ADMIN, "ledger", form=Form({"motion": Id})),
     Operation("network.withdraw", ADMIN, "ledger", form=Form({"motion": Id})),
     Operation("network.suspend", ADMIN, "ledger", form=Form({"org": Text})),

@@ -93,7 +93,8 @@ def join(
     network's genesis file, and sends your card (public keys and addresses) to the inviting member. You become a member
     once the members vote to admit you. Until then, you can repeat it with another invite or address.
 
-    A member that finds no peer after a long absence or a restore also runs it, to learn the current members.
+    A member that finds no peer after a long absence or a restore also runs it, to learn the current members. If
+    the inviter's ledger is a fork of its own, the command or `lepton status` reports that.
 
     Example: lepton network join lepton-Uk1v... --org east --address east.example --run
     """
@@ -206,7 +207,7 @@ def applicants(context: typer.Context, json: Json = False) -> None:
         for applicant in waiting
     ]
     print_text(f"Waiting for admission: {counted(len(rows), 'applicant')}.")
-    print_text("Verify each code with the applicant, then run: lepton network admit NAME")
+    print_text("Ask each applicant for its code, then run: lepton network admit NAME --code CODE")
     print_table("", ["organisation", "code", "received (UTC)", "card"], rows)
 
 

@@ -1,20 +1,23 @@
 """The `lepton network` commands that show the membership and vote on changes to it."""
 
 import shutil
+import sys
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from node.api import Member, NotAccepted
+from node.api import Member, NotAccepted, Question
 from node.api.network import Vote
 from node.api.shapes import Membership, Motion, Roster, Status
 from node.app.folder.settings import Folder
+from node.app.formats.invites import ROSTER_FORMAT
 from node.app.text.units import counted
 from node.base.messages import Message
 from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_note, print_table, print_text
-from node.cli.common import call_member, outcome_json, print_receipt, publish, report
+from node.cli.common import call_member, outcome_json, print_receipt, publish, report, require_confirmation
 from node.cli.networks.join import send_card
 from node.cli.verbose import is_verbose
 from node.edge.storage import read_card, readable_card
@@ -26,6 +29,7 @@ STATES = {"removed": "former member"}
 CHANGES = {"removed": "leaves"}
 
 Organisation = Annotated[str, typer.Argument(help="The organisation's name.")]
+CodeUnasked = Annotated[bool, typer.Option("--yes", help="Without --code, show the code, but don't ask.")]
 MotionId = Annotated[str, typer.Argument(help="The motion's id or a prefix of it, from `lepton network motions`.")]
 
 
@@ -77,17 +81,27 @@ def apply(
 def admit(
     context: typer.Context,
     card: Annotated[list[Path], typer.Argument(help="One or more applicants' names, or card files.")],
+    code: Annotated[
+        list[str] | None,
+        typer.Option(help="The verification code that the applicant gave you. Repeat it for each, in the same order."),
+    ] = None,
+    yes: CodeUnasked = False,
     json: Json = False,
 ) -> None:
     """Vote to admit organisations.
 
-    First verify each one's code or organisation key over another channel, such as a phone call. A motion passes when
-    more than two thirds of the members vote for it. Name all applicants in one command, so that none of them has to
-    vote on the others. This member dials their addresses, and reports whether they answer.
+    Get each one's verification code over another channel, such as a phone call. With --code, a card that has another
+    code is refused. Without it, the command shows the codes, and in a terminal asks before it votes.
 
-    Example: lepton network admit east west south
+    A motion passes when more than two thirds of the members vote for it. Name all applicants in one command, so that
+    none of them has to vote on the others. This member dials their addresses, and reports whether they answer.
+
+    Example: lepton network admit east --code phtw-xkzt-qob3
     """
-    _vote_together(context, lambda member: member.network.admit_all(card), as_json=json)
+    confirm = partial(_show_codes, yes=yes, json=json)
+    _vote_together(
+        context, lambda member: member.network.admit_all(card, codes=code or None), as_json=json, confirm=confirm
+    )
 
 
 def suspend(context: typer.Context, org: Organisation, json: Json = False) -> None:
@@ -128,18 +142,22 @@ def revoke(
 def replace(
     context: typer.Context,
     card: Annotated[Path, typer.Argument(help="The member's new card file, or its name if it has applied.")],
+    code: Annotated[str | None, typer.Option(help="The verification code that the member gave you.")] = None,
+    yes: CodeUnasked = False,
     json: Json = False,
 ) -> None:
     """Vote to replace a member's lost or stolen keys.
 
     The member creates the new card with `lepton keys reset` after a disk loss, and otherwise with `lepton keys rotate
-    organisation --card-out FILE`. First verify its code or organisation key over another channel, such as a phone call:
-    the card's holder gets all of the member's rights on the ledger. It gets a member's data only after that member's
-    approver has confirmed the new keys with `lepton permit confirm`.
+    organisation --card-out FILE`. Get its verification code over another channel, such as a phone call: the card's
+    holder gets all of the member's rights on the ledger. It gets a member's data only after that member's approver has
+    confirmed the new keys with `lepton permit confirm`.
 
-    Example: lepton network replace south-2.json
+    Example: lepton network replace south-2.json --code phtw-xkzt-qob3
     """
-    _vote(context, lambda member: member.network.replace(card), as_json=json)
+    confirm = partial(_show_codes, yes=yes, json=json)
+    vote = call_member(context.obj, lambda member: member.network.replace(card, code=code), json=json, confirm=confirm)
+    _print_vote(vote, as_json=json, passed=PASSED)
     print_note(
         Message.of(
             "After the vote, each member's approver must confirm the new keys before that member shares data with "
@@ -249,8 +267,9 @@ def members(context: typer.Context, json: Json = False) -> None:
     """List the members.
 
     Also shows open motions, pending changes, members that signed conflicting messages, and the roster's code. Members
-    that have the same code have the same genesis file, and the same names and organisation keys on their ledgers.
-    With --verbose, it also shows each member's node key and card number, and the ledger's heights.
+    that have the same code have the same names and organisation keys on their ledgers, and the same history up to the
+    last change of the voters. With --verbose, it also shows each member's node key and card number, and the ledger's
+    heights.
 
     Example: lepton network members
     """
@@ -369,26 +388,42 @@ def _vote(
     _print_vote(call_member(context.obj, vote, json=as_json), as_json=as_json, passed=passed)
 
 
-def _vote_together(context: typer.Context, cast: Callable[[Member], Awaitable[list[Vote]]], *, as_json: bool) -> None:
-    """Cast one or more votes, and print the roster if they have changed it."""
+def _show_codes(question: Question, *, yes: bool, json: bool) -> None:
+    """Print the verification codes before a vote. Only a terminal asks, so that scripts need no option."""
+    if sys.stdin.isatty() and not yes:
+        require_confirmation(question, yes=False, json=json)
+        return
+    for note in question.notes:
+        print_note(note)
+
+
+def _vote_together(
+    context: typer.Context,
+    cast: Callable[[Member], Awaitable[list[Vote]]],
+    *,
+    as_json: bool,
+    confirm: Callable[[Question], None] | None = None,
+) -> None:
+    """Cast one or more votes, and name the organisations that they have admitted."""
 
     async def cast_between_rosters(member: Member) -> tuple[Roster | None, list[Vote], Roster | None]:
         before = (await member.status()).get("roster")
         votes = await cast(member)
         return before, votes, (await member.status()).get("roster")
 
-    before, votes, after = call_member(context.obj, cast_between_rosters, json=as_json)
+    before, votes, after = call_member(context.obj, cast_between_rosters, json=as_json, confirm=confirm)
     if len(votes) == 1:
         _print_vote(votes[0], as_json=as_json, passed=PASSED)
     elif as_json:
         print_json([outcome_json(vote.outcome) for vote in votes])
     else:
         _print_votes(votes)
-    if as_json or after is None or after == before:
+    if as_json or before is None or after is None:
         return
-    if before is not None and (admitted := [org for org in after["orgs"] if org not in before["orgs"]]):
+    if admitted := [org for org in after["orgs"] if org not in before["orgs"]]:
         print_text(f"Admitted {', '.join(admitted)}. A new member starts voting once it has downloaded the ledger.")
-    _print_roster(after)
+        # The code is not printed, because it changes when they start voting.
+        print_text("Then compare the roster code, which the daemon logs. To see it, run: lepton network members")
 
 
 def _print_votes(votes: list[Vote]) -> None:
@@ -412,6 +447,10 @@ def _print_roster(roster: Roster) -> None:
     print_text(f"Roster: {', '.join(roster['orgs'])}")
     print_text(f"Roster code: {roster['code']}")
     print_text("Compare both with the other members, for example by phone. They see them with: lepton network members")
+    print_text(
+        f"A code without {ROSTER_FORMAT} is from Lepton 0.8.0, and always differs. With that member, compare a recent "
+        "block's digest instead: lepton chain block HEIGHT"
+    )
 
 
 def _print_vote(vote: Vote, *, as_json: bool, passed: str) -> None:

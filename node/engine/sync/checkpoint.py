@@ -73,10 +73,13 @@ class CheckpointSync(Capability):
         """
         ancestry, replica = self._ancestry, self._engine.replica
         header = path.target.header
+        # A checkpoint never overrides the ledger, or an inviter could move this member to another history.
+        if header.height > replica.height:
+            verify_descent(path, replica.height, member_set_digest(replica.members))
         if ancestry is None:
-            if header.height > replica.height:
-                verify_descent(path, replica.height, member_set_digest(replica.members))
             return
+        if self.is_forked:
+            raise Untrusted("the checkpoint does not descend from this member's ledger")
         if header.height > ancestry.checkpoint.height:
             verify_descent(path, ancestry.checkpoint.height, ancestry.checkpoint.next_members)
             return

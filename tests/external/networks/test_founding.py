@@ -76,13 +76,14 @@ def test_founding_takes_nine_commands_and_an_admission_five(site):
         site.create_and_run(org, "join", invite)
     for org in others:
         site.wait_for_log(org, "Waiting for admission: 0 of 1 votes")
-    outputs = [site.type("north", "network", "admit", *others)]
+    site.type("north", "network", "admit", *others)
     site.wait_for_voters("north", *others)
-    outputs += [site.type(org, "network", "members") for org in others]
+    outputs = [site.type(org, "network", "members") for org in others]
 
     assert site.commands == 9
     (roster,) = {re.search("Roster: .*\nRoster code: .*", output)[0] for output in outputs}
     assert "east, north, south, west" in roster
+    site.wait_for_log("north", roster.split()[-1])
 
     site.type("north", "network", "leave", "--yes")
     site.wait_for_voters(*others)

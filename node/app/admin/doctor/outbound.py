@@ -19,6 +19,7 @@ from node.app.text.member_lists import LISTED_MAX
 from node.app.text.units import counted
 from node.base.addresses import is_address
 from node.base.codec import DecodeError
+from node.base.messages import has_code
 from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.storage import FileError, SqliteReader, StoreError, read_genesis
@@ -162,6 +163,8 @@ def admission(snapshot: Snapshot) -> Iterator[Finding]:
 
 
 def _download(daemon: DaemonInfo, progress: str) -> Finding:
+    if has_code(progress, "download-forked"):
+        return Finding("admission", Severity.PROBLEM, progress, "see docs/members.md#compare-the-roster")
     if any(peer.connected for peer in daemon.peers):
         return Finding("admission", Severity.NOTE, progress, "wait; this member then starts voting by itself")
     failures = [f"{peer.org}: {peer.failure or 'no answer'}" for peer in daemon.peers[:LISTED_MAX]]

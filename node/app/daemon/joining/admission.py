@@ -1,7 +1,8 @@
 """Keeps the stored introduction current, and reports what a newcomer waits for.
 
 While no member accepts its connections, a newcomer asks its inviter for the votes and for a new introduction. Once its
-ledger has its admission, it writes the introduction itself, at each change of the members.
+ledger has its admission, it writes the introduction itself, at each change of the members. An introduction from another
+history is reported as a fork, and stays until the next invite.
 """
 
 import asyncio
@@ -14,11 +15,14 @@ import structlog
 from node.app.daemon.joining.download import Download
 from node.app.daemon.wiring import RunningTransport
 from node.app.folder.introduction import (
+    Introduction,
     Inviter,
     StoredIntroduction,
     Votes,
+    fork_message,
     introduction_file,
     introduction_of,
+    is_fork,
     parse_report,
     read_introduction,
     write_introduction,
@@ -77,6 +81,8 @@ class Admission(Capability):
         self._ask_at_s = 0.0
         self._logged: tuple[bool, int | None] | None = None
         """Whether the inviter was silent, and the votes, when the wait was last logged."""
+        self._has_other_block = False
+        """Whether the ledger has another block than the stored checkpoint at its height."""
         self._load()
 
     @property
@@ -93,6 +99,8 @@ class Admission(Capability):
             self._changed.set()
 
     def status(self) -> Mapping[str, Any]:
+        if self._has_other_block or self._download.is_forked:
+            return {"admission": None, "download": self._fork_note()}
         if self._is_waiting():
             return {"admission": self._waiting_note(), "download": None}
         return {"admission": None, "download": self._download_note()}
@@ -102,7 +110,8 @@ class Admission(Capability):
             self._changed.clear()
             if self._file_version() != self._version:
                 self._load()
-            if self._has_new_members and self.is_complete and self._has_header_source():
+            must_record = self._has_new_members and not self._has_other_block
+            if must_record and self.is_complete and self._has_header_source():
                 self._has_new_members = False
                 await self._record_members()
             if self._inviter is not None and not self._transport.connected():
@@ -131,8 +140,15 @@ class Admission(Capability):
         self._failures = 0
         self._ask_at_s = 0.0
         self._has_new_members = True
-        introduction = None if self._stored is None else self._stored.introduction
-        self._download.follow(introduction, self._store.chain.height())
+        self._follow(None if self._stored is None else self._stored.introduction)
+
+    def _follow(self, introduction: Introduction | None) -> None:
+        state, blocks = self._store.state, self._store.chain
+        self._download.follow(introduction, blocks.height())
+        self._has_other_block = False
+        # A damaged old block must not stop the member. The scrubber reports it.
+        with suppress(OSError):
+            self._has_other_block = introduction is not None and is_fork(introduction, state, blocks)
 
     async def _keep(self, stored: StoredIntroduction) -> None:
         """Store and apply an introduction, unless `lepton network join` has just stored another."""
@@ -141,7 +157,7 @@ class Admission(Capability):
         await asyncio.to_thread(write_introduction, self._folder.root, stored)
         self._version = self._file_version()
         self._stored = stored
-        self._download.follow(stored.introduction, self._store.chain.height())
+        self._follow(stored.introduction)
 
     def _has_header_source(self) -> bool:
         """Without such a peer, a checkpoint would keep this member from downloading a lost ledger again."""
@@ -214,19 +230,16 @@ class Admission(Capability):
             )
         return Message.note("admission-waiting", "Waiting for admission. Your code is {code}.", code=code)
 
+    def _fork_note(self) -> str:
+        assert self._stored is not None, "only an introduction shows a fork"
+        return fork_message(self._stored.introduction)
+
     def _download_note(self) -> str | None:
         checkpoint = self._download.checkpoint
         if checkpoint is None:
             if membership.status_of(self._entries, self._org) is not None:
                 return None
             return Message.note("download-admission", "Admitted, and downloading the ledger.")
-        if self._download.is_forked:
-            return Message.note(
-                "download-forked",
-                "Block {goal}, which the inviting member named, doesn't descend from this member's ledger. Ask "
-                "another member for an invite, and run: lepton network join INVITE",
-                goal=checkpoint.height,
-            )
         return Message.note(
             "download-checkpoint",
             "Downloading the ledger: block {height} of {goal}. If this doesn't advance, ask another member for an "

@@ -1,25 +1,31 @@
-"""Reports the roster with its code, which the operators compare to show that they are in the same network."""
+"""Reports the roster with its code, which the operators compare to show that they are in the same network.
+
+Cards are public, so a former quorum can sign a second history with the same names and keys. The code therefore also
+covers the block that last changed the voters: only a quorum of the current voters can continue that block. Every member
+stores its header, because pruning keeps headers, and a snapshot's trust path has that of each change.
+"""
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 import structlog
 
 from node.app.daemon.joining.admission import Admission
 from node.app.formats.invites import roster_code
-from node.base.ports import StateReader, Writes
-from node.base.types import Digest, Height, OrgId, PublicKey
+from node.base.ports import ChainReader, StateReader, Store, Writes
+from node.base.types import ZERO_DIGEST, Digest, Height, OrgId, PublicKey
 from node.edge.rpc import shapes
 from node.engine.capability import Capability
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import touches, view
-from node.ledger.system import quorums
+from node.ledger.system import last_set_change, quorums
 
 log = structlog.get_logger()
 
 
-def read_roster(chain: Digest, state: StateReader) -> shapes.Roster:
-    """All organisations that may connect or vote. Candidates count, so the code stays when they begin to vote."""
+def read_roster(chain: Digest, state: StateReader, blocks: ChainReader) -> shapes.Roster:
+    """All organisations that may connect or vote. Raises `OSError`."""
     entries = view(state, membership.NAME)
     connecting = {org for org, _ in membership.statuses(entries) if membership.may_connect(entries, org)}
     keys = {}
@@ -27,17 +33,27 @@ def read_roster(chain: Digest, state: StateReader) -> shapes.Roster:
         card = membership.card_of(entries, org)
         # Only a forged state has a voter without a card, and it must not be hidden.
         keys[org] = PublicKey(bytes(32)) if card is None else card.body.organisation_key
-    return {"orgs": list(keys), "code": roster_code(chain, keys)}
+    return {"orgs": list(keys), "code": roster_code(chain, _last_change(chain, state, blocks), keys)}
+
+
+def _last_change(chain: Digest, state: StateReader, blocks: ChainReader) -> Digest:
+    """The digest of the block that last changed the voters, or of the genesis if none has."""
+    height = last_set_change(state)
+    if height is None:
+        return chain
+    certified = blocks.certified_header(height)
+    # Only a forged state names a change that its trust path lacks.
+    return ZERO_DIGEST if certified is None else certified.header.digest
 
 
 class RosterReport(Capability):
     """Puts the roster into the status, and into the log when it changes."""
 
     def __init__(
-        self, org: OrgId, chain: Digest, state: StateReader, admission: Admission, is_behind: Callable[[], bool]
+        self, org: OrgId, chain: Digest, store: Store, admission: Admission, is_behind: Callable[[], bool]
     ) -> None:
         self._chain = chain
-        self._state = state
+        self._store = store
         self._admission = admission
         self._is_behind = is_behind
         self._log = log.bind(org=org)
@@ -51,14 +67,16 @@ class RosterReport(Capability):
         if is_logged or self._is_behind() or not self._admission.is_complete:
             return
         roster = self._read()
-        if roster != self._logged:
+        if roster is not None and roster != self._logged:
             self._logged = roster
             self._log.info("roster", members=", ".join(roster["orgs"]), code=roster["code"])
 
     def status(self) -> Mapping[str, Any]:
         return {"roster": self._read() if self._admission.is_complete else None}
 
-    def _read(self) -> shapes.Roster:
+    def _read(self) -> shapes.Roster | None:
         if self._roster is None:
-            self._roster = read_roster(self._chain, self._state)
+            # A damaged old block must not stop the member. The scrubber reports it.
+            with suppress(OSError):
+                self._roster = read_roster(self._chain, self._store.state, self._store.chain)
         return self._roster

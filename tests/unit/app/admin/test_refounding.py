@@ -12,6 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.admin.key_rotation import rotate_keys
+from node.app.daemon.joining.roster import read_roster
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
@@ -36,6 +37,7 @@ from node.ledger.refounding.carry import RULES
 from node.ledger.refounding.record import Endorsement, Record, block_signing_bytes, verify_record
 from node.ledger.refounding.successor import derive_successor
 from node.ledger.snapshot import Chunk
+from node.ledger.system import last_set_change
 from tests.tools import ROOT
 from tests.tools.stopped_network import PASSPHRASE, StoppedNetwork
 from tests.tools.variants import in_release, sample
@@ -121,6 +123,20 @@ def net(tmp_path):
         network._store(org, network._history)
         network.storing.append(org)
     return network
+
+
+def test_founders_get_one_new_roster_code_without_an_earlier_header(net):
+    def code_at(org):
+        folder = net.folder(org)
+        with closing(SqliteReader(folder.ledger, frozen=True)) as ledger:
+            assert last_set_change(ledger) is None
+            return read_roster(read_genesis(folder.genesis).body.digest, ledger, ledger)["code"]
+
+    before = code_at("ada")
+
+    refound(net.folder("ada").root.parent, "ada", "bob")
+
+    assert code_at("ada") == code_at("bob") != before
 
 
 def test_every_contract_has_a_rule():

@@ -3,6 +3,7 @@
 import base64
 import hashlib
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +15,7 @@ from node.app.folder.introduction import (
     StoredIntroduction,
     Votes,
     introduction_file,
+    is_fork,
     parse_report,
     read_introduction,
     write_introduction,
@@ -21,7 +23,7 @@ from node.app.folder.introduction import (
 from node.app.formats.invites import roster_code
 from node.base.codec import encode
 from node.base.ports import LinkError
-from node.base.types import Digest
+from node.base.types import CertifiedHeader, Digest
 from node.ledger.contracts.membership import Admit, Remove
 from tests.tools.society import Society
 
@@ -79,27 +81,65 @@ def test_stored_introduction_counts_only_if_it_is_whole_and_of_this_network(intr
     assert read_introduction(tmp_path, introduction.chain) is None
 
 
-def test_roster_code_is_160_bits_of_sha256():
-    content = b"lepton/roster\0" + OTHER_CHAIN + b"ada\0" + b"a" * 32 + b"bob\0" + b"b" * 32
+def test_roster_code_is_its_format_and_160_bits_of_sha256():
+    block = b"c" * 32
+    content = b"lepton/roster/v2\0" + OTHER_CHAIN + block + b"ada\0" + b"a" * 32 + b"bob\0" + b"b" * 32
 
-    code = roster_code(OTHER_CHAIN, {"bob": b"b" * 32, "ada": b"a" * 32})
+    version, *groups = roster_code(OTHER_CHAIN, block, {"bob": b"b" * 32, "ada": b"a" * 32}).split("-")
 
-    assert base64.b32decode(code.replace("-", "").upper()) == hashlib.sha256(content).digest()[:20]
+    assert version == "v2"
+    assert base64.b32decode("".join(groups).upper()) == hashlib.sha256(content).digest()[:20]
 
 
-def test_roster_shows_a_candidate_at_once_and_stays_when_it_votes(society):
-    chain = society.founding.genesis.body.digest
-    before = read_roster(chain, society.state)
+def blocks_of(society, lacking=()):
+    def certified_header(height):
+        certified = society.certified[height - 1]
+        return None if height in lacking else CertifiedHeader(certified.block.header, certified.certificate)
+
+    return SimpleNamespace(height=lambda: society.height, certified_header=certified_header)
+
+
+def roster_of(society, lacking=()):
+    return read_roster(society.founding.genesis.body.digest, society.state, blocks_of(society, lacking))
+
+
+def test_roster_code_changes_with_the_candidates_and_voters_only(society):
+    before = roster_of(society)
 
     society.pass_motion(Admit(society.card("eve")))
-    admitted = read_roster(chain, society.state)
+    admitted = roster_of(society)
     society.call("eve", "ready", society.root())
+    society.blocks(1)
+    voting = roster_of(society)
+    change = society.height
     society.blocks(2)
 
-    assert admitted["orgs"] == ["ada", "bob", "eve"]
-    assert admitted["code"] != before["code"]
+    assert admitted["orgs"] == voting["orgs"] == ["ada", "bob", "eve"]
     assert "eve" in society.members.keys
-    assert read_roster(chain, society.state) == admitted
+    assert roster_of(society, lacking=set(range(society.height + 1)) - {change}) == voting
+    assert roster_of(society, lacking=[change]) != voting
     society.pass_motion(Remove("eve"))
     society.blocks(2)
-    assert read_roster(chain, society.state) == before
+    after = roster_of(society)
+    assert after["orgs"] == before["orgs"]
+    assert len({roster["code"] for roster in (before, admitted, voting, after)}) == 4
+
+
+@pytest.mark.parametrize(
+    ("changes", "has_header", "expected"),
+    [
+        ({}, True, False),
+        ({}, False, False),
+        ({"state_root": OTHER_CHAIN}, True, True),
+        ({"members": OTHER_CHAIN}, False, True),
+        ({"height": 0}, False, True),
+        ({"height": 1 << 62}, True, False),
+    ],
+)
+def test_checkpoint_is_compared_with_the_header_or_else_its_voters(
+    society, introduction, changes, has_header, expected
+):
+    checkpoint = replace(introduction.checkpoint, **changes)
+    blocks = blocks_of(society, lacking=() if has_header else [checkpoint.height])
+
+    assert is_fork(replace(introduction, checkpoint=checkpoint), society.state, blocks) is expected
