@@ -2,7 +2,7 @@
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
@@ -11,6 +11,7 @@ from typing import Final, NotRequired, TypedDict
 from node.api.arguments import parse_moment, parse_org
 from node.api.errors import InvalidArgument
 from node.api.oversight.audit_entries import USES, AuditEntry, Filter, as_csv, entry_of
+from node.api.oversight.audit_permits import PermitInForce, permits_in_force
 from node.api.session import Session, run_in_thread
 from node.app.admin.audit_report import TIME_MS_MAX, Record, Report
 from node.app.consent.lifecycle.audit_facts import Facts
@@ -54,6 +55,8 @@ class AuditReport(TypedDict):
 
     summary: list[DataSummary]
     """Of all matching entries."""
+    permits: NotRequired[list[PermitInForce]]
+    """The matching permits that were in force during the period, even if they are older. Absent without a period."""
     entries: list[AuditEntry]
     """The latest matching entries, oldest first."""
     total: int
@@ -114,8 +117,13 @@ class Audit:
         wanted = self._filter(data, person, org, since, until)
 
         def read() -> AuditReport:
-            with self._reading(wanted) as (report, records):
-                return _summarize(report, records, last)
+            with self._reading(wanted) as (report, resolved):
+                summary = _summarize(report, _matching(report, resolved), last)
+            if since or until:
+                # The report already notes an unreadable journal.
+                with suppress(OSError):
+                    summary["permits"] = list(permits_in_force(journal_of(self._folder).read(), resolved))
+            return summary
 
         return await run_in_thread(read)
 
@@ -129,7 +137,8 @@ class Audit:
         wanted = self._filter(data, person, org, since, until)
 
         def write() -> list[str]:
-            with self._reading(wanted) as (report, records), atomic_write(Path(file)) as out:
+            with self._reading(wanted) as (report, resolved), atomic_write(Path(file)) as out:
+                records = _matching(report, resolved)
                 warnings = [*report.damage, *report.notes]
                 rows = (Record(0, "warning", {"warning": text}) for text in warnings)
                 out.writelines(as_csv(chain(({**entry_of(row), "time": ""} for row in rows), map(entry_of, records))))
@@ -157,7 +166,8 @@ class Audit:
         return Filter(own, data, org and parse_org(org), person, since_ms, until_ms)
 
     @contextmanager
-    def _reading(self, wanted: Filter) -> Iterator[tuple[Report, Iterator[Record]]]:
+    def _reading(self, wanted: Filter) -> Iterator[tuple[Report, Filter]]:
+        """The report, and the filter with what its names stand for."""
         path = self._folder.ledger
         with closing(SqliteReader(path, frozen=True)) if path.exists() else nullcontext() as ledger:
             report = Report(self._folder, self._session.settings.org_id, ledger)
@@ -176,7 +186,7 @@ class Audit:
                 )
             if wanted.person and not self._is_account(wanted, report):
                 wanted = replace(wanted, by_label=True)
-            yield report, filter(wanted.matches, report.records(wanted.since_ms))
+            yield report, wanted
 
     def _is_account(self, wanted: Filter, report: Report) -> bool:
         """Whether the filter's person is a user's name in Lepton, now or at any time in the trail."""
@@ -184,6 +194,10 @@ class Audit:
         if name == OWNER or name.startswith(SSO_PREFIX) or Users(self._folder).get(name) is not None:
             return True
         return any(map(wanted.names_person, report.records()))
+
+
+def _matching(report: Report, wanted: Filter) -> Iterator[Record]:
+    return filter(wanted.matches, report.records(wanted.since_ms))
 
 
 def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditReport:

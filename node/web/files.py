@@ -101,13 +101,15 @@ async def proof(request: Request) -> Response:
 
 async def audit(request: Request) -> Response:
     """An audit with its proofs: `/history/audit/file`."""
-    subject = {name: request.query_params.get(name, "") for name in ("data", "org", "agreement")}
+    subject = {name: request.query_params.get(name, "") for name in ("data", "org", "agreement", "since", "until")}
     return await audit_file(request, **subject)
 
 
-async def audit_file(request: Request, data: str = "", org: str = "", agreement: str = "") -> Response:
+async def audit_file(
+    request: Request, data: str = "", org: str = "", agreement: str = "", since: str = "", until: str = ""
+) -> Response:
     """An audit or an agreement's statement. A multi-file audit is sent as a ZIP archive."""
-    subject = {"data": data, "org": org, "agreement": agreement}
+    subject = {"data": data, "org": org, "agreement": agreement, "from": since, "to": until}
     directory = tempfile.TemporaryDirectory(prefix="lepton-audit-")
     try:
         await run_audit(request, subject, f"--out={directory.name}/audit.json")

@@ -11,6 +11,7 @@ from starlette.requests import Request
 from starlette.responses import FileResponse, Response
 
 from node.api import InvalidArgument, Member
+from node.app.documents.auditfile import own_uses
 from node.base.environment import child_environment
 from node.web.pages import PageData
 from node.web.sessions import may
@@ -52,7 +53,7 @@ async def audit(member: Member, request: Request) -> PageData:
     ):
         options = {"data": data, "org": org, "from": filters["since"], "to": filters["until"]}
         report = json.loads(await run_audit(request, options))
-    facts = {"filters": filters, "trail": trail, "audit": report}
+    facts = {"filters": filters, "trail": trail, "audit": report, "uses": report and own_uses(report)}
     return PageData("audit.html", "Data access audit", facts, is_live=False)
 
 

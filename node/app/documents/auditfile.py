@@ -12,10 +12,13 @@ from typing import Any
 from node.app.documents.prooffile import FILE_BYTES_MAX, ProofFileError
 from node.base.codec import decode, encode
 from node.base.types import header_digest
-from node.ledger.audit import REQUEST_CALLS, UNPROVEN, Audit, Row, Use, claims, rows, uses
+from node.ledger.audit import REQUEST_CALLS, UNPROVEN, Audit, Row, Subject, Use, claims, earlier_uses, rows, uses
 from node.ledger.contracts import access, agreements
 
 FORMAT = "lepton audit 1"
+PERIOD_FORMAT = "lepton audit 2"
+"""For an audit that lists grants from before its period. All others keep the first format, which 0.8.0 verifies."""
+FORMATS = (FORMAT, PERIOD_FORMAT)
 
 
 def audit_text(audit: Audit) -> str:
@@ -30,7 +33,7 @@ def audit_text(audit: Audit) -> str:
 
 def audit_in(path: Path, document: dict[str, Any]) -> Audit:
     """The audit in the file's JSON, not verified yet. Raises `ProofFileError`."""
-    if document.get("format") != FORMAT or not isinstance(document.get("proof"), str):
+    if document.get("format") not in FORMATS or not isinstance(document.get("proof"), str):
         raise ProofFileError(f"{path} is not an exported audit (its format is not {FORMAT!r})")
     try:
         return decode(Audit, base64.b64decode(document["proof"], validate=True))
@@ -42,16 +45,18 @@ def audit_in(path: Path, document: dict[str, Any]) -> Audit:
 def check_readable(path: Path, document: dict[str, Any], audit: Audit) -> None:
     """Compare the readable part of the file with its verified audit. Raises `ProofFileError` if they differ."""
     claimed = {name: value for name, value in document.items() if name != "proof"}
-    if json.dumps(claimed, sort_keys=True) != json.dumps(readable_audit(audit), sort_keys=True):
+    expected = readable_audit(audit, with_earlier=document.get("format") == PERIOD_FORMAT)
+    if json.dumps(claimed, sort_keys=True) != json.dumps(expected, sort_keys=True):
         raise ProofFileError(f"the readable part of {path} differs from the audit in it: do not trust this file")
 
 
-def readable_audit(audit: Audit) -> dict[str, Any]:
+def readable_audit(audit: Audit, *, with_earlier: bool = True) -> dict[str, Any]:
     """The contents of an audit. The audit must have been verified or built locally."""
     header = audit.head.header
     audit_rows = rows(audit)
+    earlier = list(earlier_uses(audit, audit_rows)) if with_earlier else []
     return {
-        "format": FORMAT,
+        "format": PERIOD_FORMAT if earlier else FORMAT,
         "chain": header.chain.hex(),
         "data": audit.subject.data,
         "org": audit.subject.org,
@@ -59,7 +64,7 @@ def readable_audit(audit: Audit) -> dict[str, Any]:
         "until_ms": audit.until_ms,
         "lowest_block": audit.base,
         "head": {"height": header.height, "time_ms": header.time_ms, "block": header_digest(header).hex()},
-        "access": [_use(use) for use in uses(audit, audit_rows)],
+        "access": [_use(use) for use in uses(audit, audit_rows, earlier)],
         "transactions": [_row(row) for row in audit_rows],
         "whole": [
             {"what": claim.what, "counted": claim.counted, "shown": claim.shown, "whole": claim.is_whole}
@@ -67,6 +72,12 @@ def readable_audit(audit: Audit) -> dict[str, Any]:
         ],
         "not_proven": list(not_proven(audit)),
     }
+
+
+def own_uses(report: dict[str, Any]) -> list[dict[str, Any]]:
+    """The subject's uses in a `readable_audit`, which also has those of other members in the same job or study."""
+    subject = Subject(report["data"], report["org"])
+    return [use for use in report["access"] if subject.covers(use["data"], use["recipient"])]
 
 
 def not_proven(audit: Audit) -> tuple[str, ...]:

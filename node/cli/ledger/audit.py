@@ -11,7 +11,7 @@ from rich.progress import BarColumn, Progress
 
 from node.api import Member
 from node.api.oversight.audit_wording import display_text, grant_limits
-from node.app.documents.auditfile import audit_text, readable_audit
+from node.app.documents.auditfile import audit_text, own_uses, readable_audit
 from node.app.folder.settings import Folder
 from node.app.text.terminal import text_column
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text, write_out
@@ -157,8 +157,7 @@ def show_audit(report: dict[str, Any]) -> None:
     columns = ["recipient", "operation", "purpose", "agreement", "decided", "ended", "status", "attempts", "uses"]
     if report["org"]:
         columns.insert(0, "data")
-    # A refused request may name a grant of other data. That grant is part of the audit, but not of this table.
-    uses = [use for use in report["access"] if report["org"] or use["data"] == report["data"]]
+    uses = own_uses(report)
     if uses:
         print_table(f"Access: {subject}", columns, [_access_row(use)[-len(columns) :] for use in uses])
     else:

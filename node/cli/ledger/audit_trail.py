@@ -23,6 +23,22 @@ def show_trail(report: "AuditReport") -> None:
                 print_text(sanitize(f"Only on the ledger, and not counted above: {claim}.", keep_newlines=False))
     else:
         print_text("No query, job, task, fetch or linkage of this member's data matches.")
+    if permits := report.get("permits"):
+        rows = [
+            [
+                one["id"][:12],
+                one["kind"],
+                one["title"],
+                ", ".join(one["data"]),
+                ", ".join(one["recipients"]),
+                one["since"],
+                one["until"],
+            ]
+            for one in permits
+        ]
+        print_table(
+            "Permits in force during the period", ("id", "kind", "what", "data", "recipients", "from", "until"), rows
+        )
     shown = f"the latest {len(report['entries'])} of " if len(report["entries"]) < report["total"] else ""
     print_text(f"\nAudit trail: {shown}{report['total']} matching, with times in UTC")
     for entry in report["entries"]:

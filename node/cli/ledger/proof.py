@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from node.api.oversight.audit_wording import display_text
-from node.app.documents.auditfile import FORMAT as AUDIT_FORMAT
+from node.app.documents.auditfile import FORMATS as AUDIT_FORMATS
 from node.app.documents.auditfile import audit_in, check_readable, readable_audit
 from node.app.documents.prooffile import proof_in, read_proof_json, readable
 from node.app.documents.statement import FORMAT as STATEMENT_FORMAT
@@ -105,7 +105,7 @@ def verify(
             raise CommandError("verify one statement at a time")
         _show_verified_statement(verify_statement(proof[0], first, read_genesis(genesis)), as_json=json)
         return
-    if first.get("format") == AUDIT_FORMAT or len(proof) > 1:
+    if first.get("format") in AUDIT_FORMATS or len(proof) > 1:
         show_verified(merge_audit_parts([_verified_audit(path, genesis) for path in proof]), as_json=json)
         return
     parsed = proof_in(proof[0], first)

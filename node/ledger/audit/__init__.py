@@ -4,7 +4,7 @@
 is complete.
 """
 
-from node.ledger.audit.account import REQUEST_CALLS, Row, Use, rows, uses
+from node.ledger.audit.account import REQUEST_CALLS, Row, Use, earlier_uses, rows, uses
 from node.ledger.audit.claims import UNPROVEN, Claim, claims, status_keys
 from node.ledger.audit.proof import ENTRIES_MAX, Audit, AuditedBlock, ProvenEntry, joined, verify_audit
 from node.ledger.audit.selection import AUDITED, Concern, Subject, payload_of
@@ -23,6 +23,7 @@ __all__ = [
     "Subject",
     "Use",
     "claims",
+    "earlier_uses",
     "joined",
     "payload_of",
     "rows",

@@ -4,6 +4,7 @@ Everything is computed from the audit's bytes. Exported files contain the result
 texts in this module must never change.
 """
 
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -99,6 +100,7 @@ class Use:
     """None if it was granted as it was asked. Its agreement can limit it further."""
     deleted: Row | None = None
     """The recipient's statement that it has deleted the rows."""
+    is_authorization: bool = False
 
 
 def rows(audit: Audit) -> list[Row]:
@@ -121,9 +123,34 @@ def rows(audit: Audit) -> list[Row]:
     return audit_rows
 
 
-def uses(audit: Audit, audit_rows: list[Row]) -> list[Use]:
-    """The uses of data in these rows, in the order of their requests."""
-    uses_by_id: dict[bytes, Use] = {}
+def earlier_uses(audit: Audit, audit_rows: list[Row]) -> Iterator[Use]:
+    """The requests and authorisations from before the audit's period that its proven records show as open in it."""
+    if not audit.from_ms:
+        return
+    created = {row.transaction for row in audit_rows}
+    for status in audit.statuses:
+        prefix, _, name = status.key.rpartition(b"/")
+        use = None
+        if status.value is not None and prefix == b"access/request":
+            use = _earlier_request(bytes.fromhex(name.decode()), decode(access.Request, status.value), audit.from_ms)
+        if status.value is not None and prefix == b"sharing/authorization":
+            call = decode(sharing.Authorize, status.value)
+            use = Use(bytes.fromhex(name.decode()), call.data, call.recipient, is_authorization=True)
+        if use is not None and use.basis not in created and audit.subject.covers(use.data, use.recipient):
+            yield use
+
+
+def _earlier_request(id_: bytes, record: access.Request, from_ms: int) -> Use | None:
+    has_ended = record.state is not access.State.GRANTED and record.changed_ms < from_ms
+    if record.asked_ms >= from_ms or has_ended:
+        return None
+    operation = record.operation.name.lower()
+    return Use(id_, record.data, record.requester, record.purpose, operation, record.agreement or b"", record.words)
+
+
+def uses(audit: Audit, audit_rows: list[Row], earlier: Iterable[Use] = ()) -> list[Use]:
+    """The uses of data in these rows, in the order of their requests. The rows also complete the `earlier_uses`."""
+    uses_by_id = {use.basis: use for use in earlier}
     for row in audit_rows:
         if row.accepted and row.operation == _STATISTICS and row.used:
             _analyse(uses_by_id, row)
@@ -275,7 +302,7 @@ def _request(uses_by_id: dict[bytes, Use], row: Row) -> None:
 
 
 def _authorize(uses_by_id: dict[bytes, Use], row: Row) -> None:
-    uses_by_id[row.basis] = Use(row.basis, row.data[0], row.recipient, asked=row, decided=row)
+    uses_by_id[row.basis] = Use(row.basis, row.data[0], row.recipient, asked=row, decided=row, is_authorization=True)
 
 
 def _grant_agreed(uses_by_id: dict[bytes, Use], row: Row) -> None:
@@ -308,8 +335,7 @@ def _end(uses_by_id: dict[bytes, Use], row: Row) -> None:
 
 def _unauthorize(uses_by_id: dict[bytes, Use], row: Row) -> None:
     for use in uses_by_id.values():
-        is_authorization = use.asked is not None and use.asked.call == "sharing.authorize"
-        if is_authorization and use.ended is None and (use.data, use.recipient) == (row.data[0], row.recipient):
+        if use.is_authorization and use.ended is None and (use.data, use.recipient) == (row.data[0], row.recipient):
             use.ended = row
 
 
@@ -368,7 +394,7 @@ def _apply_final_state(uses_by_id: dict[bytes, Use], key: bytes, value: bytes | 
     if (contract, kind) == (sharing.NAME.encode(), b"grant"):
         grant = decode(sharing.Grant, value)
         for use in uses_by_id.values():
-            if (use.data, use.recipient) == tuple(name.decode().rsplit("/", 1)) and _is_authorization(use):
+            if (use.data, use.recipient) == tuple(name.decode().rsplit("/", 1)) and use.is_authorization:
                 in_force = grant.in_force and grant.transaction == use.basis
                 use.now = "authorised" if in_force else "withdrawn"
 
@@ -379,10 +405,6 @@ def _apply_terms(use: Use, time_ms: int) -> None:
     use.operation = _operations(use.terms.operations)
     if use.now == "granted" and use.terms.ends_ms is not None and time_ms >= use.terms.ends_ms:
         use.now = "expired"
-
-
-def _is_authorization(use: Use) -> bool:
-    return use.asked is not None and use.asked.call == "sharing.authorize"
 
 
 _HANDLERS = {

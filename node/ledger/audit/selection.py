@@ -46,6 +46,12 @@ class Subject:
     """`owner/name`."""
     org: str
 
+    def covers(self, data: str, user: str) -> bool:
+        """Whether the use of a data set by a member is a use of the subject, or by it."""
+        if self.data:
+            return data == self.data
+        return self.org in (user, data_owner(data))
+
 
 class Concern:
     """Decides for each transaction, in the chain's order, whether it concerns the subject."""

@@ -18,6 +18,7 @@ from node.app.consent.entries.linkages import choices_of, shown_linkage
 from node.app.consent.kinds.registry import NOUNS, method_of
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_approvals import read_selection
+from node.app.consent.lifecycle.withdrawals import withdrawal_of
 from node.app.folder.audit_trail import call_ref
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
@@ -81,6 +82,11 @@ class Facts:
         fields |= self._subject(call) | _terms(call)
         if name == "sharing.register" and call is not None:
             fields["data"] = f"{self.org}/{fields.pop('name', '')}"
+        if name == "rules.upgrade" and call is not None:
+            # It also ends the rules for the data sets that it no longer lists.
+            fields["data"] = sorted({*fields["data"], *self._ruled_data(call.rules.name)})
+            if withdrawal_of(contract, method, payload) is not None:
+                event = "access-rules-closed"
         if isinstance(call, studies.Refresh):
             # The version and its fingerprint are those that it replaces.
             fields = {key: value for key, value in fields.items() if key in ("ref", "name", "purpose")}
@@ -154,13 +160,14 @@ class Facts:
         return {"grant": id_, **fields, "operation": operation}
 
     def parent(self, id_: str) -> str:
-        """The id of a query's study, or of the study that an amendment replaces; otherwise empty."""
+        """The id of a query's study, or of the study that an amendment with this owner replaces; otherwise empty."""
         if not re.fullmatch("[0-9a-f]{64}", id_):
             return ""
         key = Digest(bytes.fromhex(id_))
         if query := training.job(view(self.state, training.CONTRACT), key):
             return (query.study or b"").hex()
-        if study := studies.study(view(self.state, studies.CONTRACT), key):
+        study = studies.study(view(self.state, studies.CONTRACT), key)
+        if study is not None and self.org in study.terms.owners:
             return (study.terms.amends or b"").hex()
         return ""
 
@@ -206,6 +213,14 @@ class Facts:
         if names:
             return {"data": names}
         return {noun: getattr(call, noun) for noun in (*NOUNS, "lease") if hasattr(call, noun)}
+
+    def _ruled_data(self, contract: str) -> tuple[str, ...]:
+        """The data sets of the last permitted version of an access contract."""
+        with suppress(OSError):
+            for rule in reversed(journal_of(self.folder).read().permits(Kind.RULE, stopped=True)):
+                if rule.family == f"{self.org}/{contract}":
+                    return rule.data
+        return ()
 
     def _linkage(self, id_: Digest) -> Fields:
         """Only this member's permit names its data."""
