@@ -191,8 +191,9 @@ class Agreements:
     async def withdraw(self, agreement: str, why: str = "", *, with_derived: bool = False) -> Outcome:
         """Terminate an agreement immediately for all parties, even if this member hasn't signed it.
 
-        `with_derived` also stops the same members' use of the data sets that are derived from its data. The
-        outcome's `notes` name the access that remains.
+        It also ends the recipients' grants for copies and derived data sets of this member's data, except those under
+        another agreement or outside all. `with_derived` also ends the jobs, studies and other uses of those with them.
+        The outcome's `notes` name the access that remains.
         """
         # Imported lazily: it loads every contract.
         from node.api.oversight.agreement_remains import remaining_grants

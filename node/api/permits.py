@@ -14,7 +14,7 @@ from node.api.oversight.late_acceptance import accept_findings
 from node.api.oversight.permit_confirmation import Confirmation, prepare
 from node.api.oversight.permit_notes import changed_work, reach_of, work_users
 from node.api.oversight.permit_text import details_of, one_line, summary_of
-from node.api.oversight.stopping import Stopping
+from node.api.oversight.stopping import Stopping, stop_data
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.requests import BARS_AUTOMATIC
 from node.api.resources import require_sandbox
@@ -171,7 +171,9 @@ class Permits:
         `pending` if the ledger has not answered yet, and its `notes` say what remains. Stopping a member also revokes
         the grants whose key it holds, publicly and for good.
 
-        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        Stopping a grant ends all of its recipient's grants for the data set, its copies and its derived data sets.
+        `with_derived` also ends the jobs, studies and other uses of those copies and derived data sets with the same
+        members.
         """
         check_reason(why)
         async with using_reserve(self._folder):
@@ -186,6 +188,19 @@ class Permits:
             if outcome.final and await run_in_thread(lambda: self._is_claimed(permits[0].name)):
                 return replace(outcome, notes=(*outcome.notes, _STILL_SHOWN))
         return outcome
+
+    async def stop_data(self, name: str, *, why: str = "") -> Outcome:
+        """End every use of a data set, its copies and the data sets that are derived from it. It deletes nothing.
+
+        That covers grants, authorizations, access rules, jobs, studies, tasks, linkages and their automatic approvals.
+        A rule that also covers other data sets stays, but grants nobody these. Like `stop`, it takes one person, and
+        all members can read `why`. The outcome's `notes` name each permit that has ended.
+
+        Raises:
+            InvalidArgument: This member knows no such data set.
+        """
+        check_reason(why)
+        return await stop_data(self._session, self._session.full_name(name), why)
 
     async def confirm(
         self, permit: str, *, outside_agreement: bool = False, comment: str = "", accept: Sequence[str] = ()

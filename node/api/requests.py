@@ -198,7 +198,8 @@ class Requests:
     async def revoke(self, request: str, why: str, *, with_derived: bool = False) -> Outcome:
         """Revoke a grant, and bar automatic ones. This doesn't recall data that the requester has already received.
 
-        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        The requester also loses its other grants for the data set, its copies and its derived data sets. `with_derived`
+        also ends the jobs, studies and other uses of those copies and derived data sets with the requester.
         """
         check_reason(why)
         id_ = await self._id(request)

@@ -9,7 +9,7 @@ from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
-from node.api.oversight.stopping import former_holder_notes, shown_to, take_back
+from node.api.oversight.stopping import end_access, former_holder_notes, shown_to
 from node.api.privacy import note_withheld_key
 from node.api.requests import BARS_AUTOMATIC
 from node.api.reviews.data import warn_of_source_purposes
@@ -68,12 +68,13 @@ class Sharing:
         return outcome
 
     async def unauthorize(self, name: str, to: str, *, with_derived: bool = False) -> Outcome:
-        """Revoke an authorization, and bar automatic grants. This doesn't recall data that `to` has received.
+        """End the access of `to`, however it was given, and bar automatic grants. This recalls no data.
 
-        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        It also covers the data set's copies and derived data sets. `with_derived` also ends the jobs, studies and other
+        uses of those with `to`.
         """
         call = Unauthorize(self._session.full_name(name), parse_org(to))
-        outcome = await take_back(self._session, "sharing", "unauthorize", call, with_derived=with_derived)
+        outcome = await end_access(self._session, call, with_derived=with_derived)
         return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC))
 
     async def record(self, name: str, file: Path | str, to: str) -> Outcome:

@@ -43,7 +43,9 @@ suggested: ContextVar[Callable[[str], str]] = ContextVar("suggested", default=st
 Yes = Annotated[bool, typer.Option("--yes", help="Publish without asking for confirmation.")]
 WithDerived = Annotated[
     bool,
-    typer.Option("--with-derived", help="Also stop the same members' use of data sets that are derived from its data."),
+    typer.Option(
+        "--with-derived", help="Also end all jobs, studies and grants with the same members on derived data sets."
+    ),
 ]
 Accept = Annotated[
     list[str] | None,

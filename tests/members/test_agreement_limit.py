@@ -81,12 +81,15 @@ async def test_rule_grants_nothing_outside_an_agreement(tmp_path, protocol):
 
         request = await net.request()
         assert await net.refusal(request, version=2) is not None
-        state = (await north.requests.get(request.hex()))["state"]
-        assert state == ("waiting" if protocol == 7 else "granted")
+        if protocol == 7:
+            assert (await north.requests.get(request.hex()))["state"] == "waiting"
+        else:
+            assert await net.is_declined(request, version=2)
 
         # The owner still has the agreement in its journal.
         await net.forger.write({f"agreements/agreement/{agreement.hex()}": None, f"agreements/limited/{DATA}": None})
-        forged = await net.request(operation=Operation.TRAIN)
+        assert await net.is_declined(await net.request(operation=Operation.TRAIN), version=2)
+        forged = await net.forger.call("west", "sharing", "authorize", sharing.Authorize(DATA, "north"))
         assert await net.refusal(forged, version=2) == NO_PERMIT
         with pytest.raises(InvalidArgument, match=r"outside.agreement"):
             await west.permits.confirm(forged.hex())

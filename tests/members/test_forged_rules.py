@@ -40,9 +40,11 @@ async def test_rule_counts_from_the_journal(net, count):
     await deploy(net, f"counts.{count} < 2")
     before = net.forger.entries(*SHARING)
 
-    for expected in (None, None, NO_PERMIT):
-        assert await net.refusal(await net.request()) == expected
+    for _ in range(2):
+        assert await net.refusal(await net.request()) is None
         await net.forger.reset(before, *SHARING)
+
+    assert await net.is_declined(await net.request())
 
 
 async def test_rule_reads_only_agreements_that_the_owner_has_signed(net):
@@ -69,7 +71,7 @@ async def test_rule_reads_the_description_that_the_owner_has_registered(net, tmp
 
     await net.forger.change(f"sharing/data/{DATA}", sharing.DataSet, number=2)
 
-    assert await net.refusal(await net.request()) == NO_PERMIT
+    assert await net.is_declined(await net.request())
 
 
 async def test_revocation_bars_the_requester_from_automatic_grants(net):
@@ -80,8 +82,8 @@ async def test_revocation_bars_the_requester_from_automatic_grants(net):
     assert (await net.decide("access", "revoke", access.Revoke(revoked, ""))).accepted
 
     assert await net.refusal(spare) == Refusal.STOPPED.value
-    assert await net.refusal(await net.request()) == NO_PERMIT
-    assert "the ledger shows a grant, but west answers" in (await fetched(net.cluster["north"], DATA))["why"]
+    assert await net.is_declined(await net.request())
+    await net.cluster.until(lambda: access.grant_refusal(net.west.up.store.state, spare, time_ms=0))
     assert await net.refusal(await net.request("south"), "south") is None
 
 
@@ -102,12 +104,12 @@ async def test_member_admitted_after_the_rule_needs_one_confirmation(net):
     for org in ("east", "north", "south"):
         await net.cluster[org].submit("membership", "support", encode(membership.Support(membership.Admit(late.card))))
     await net.cluster.until(lambda: "late" in members_at_head(late.up.store.state).keys)
-    assert await net.refusal(await net.request("late"), "late") == NO_PERMIT
+    assert await net.is_declined(await net.request("late"), "late")
 
     net.confirm(Kind.AUTOMATIC)
 
-    assert (await fetched(late, DATA))["state"] == "here"
     assert await net.refusal(await net.request("late"), "late") is None
+    assert (await fetched(late, DATA))["state"] == "here"
 
 
 async def test_rule_reads_the_label_in_the_vault(net):
@@ -116,7 +118,7 @@ async def test_rule_reads_the_label_in_the_vault(net):
 
     await deploy(net, "data.label == 'public'")
 
-    assert await net.refusal(await net.request()) == NO_PERMIT
+    assert await net.is_declined(await net.request())
 
 
 @pytest.mark.parametrize("is_renumbered", [False, True])
@@ -132,7 +134,9 @@ async def test_planned_version_replaces_the_rule_whatever_the_ledger_schedules(n
     while net.west.height < from_height:
         await net.forger.reset(before, "rules")
 
-    assert await net.refusal(await net.request()) == NO_PERMIT
+    request = await net.request()
+    # A rule that waits for confirmation could still allow it.
+    assert await net.refusal(request) == NO_PERMIT if is_renumbered else await net.is_declined(request)
     # A ledger that shows a higher number can end the new version, like any permit.
     assert await net.refusal(await net.request("south"), "south") == (NO_PERMIT if is_renumbered else None)
 

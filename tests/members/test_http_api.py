@@ -67,7 +67,7 @@ ANALYSIS = {
 DECISIONS = {
     *("agreements.withdraw", "requests.refuse", "requests.revoke", "requests.review", "contracts.check"),
     *("tasks.stop", "tasks.submissions", "tasks.approve", "tasks.refuse"),
-    *("permits.list", "permits.show", "permits.stop", "permits.confirm", "permits.accept"),
+    *("permits.list", "permits.show", "permits.stop", "permits.stop_data", "permits.confirm", "permits.accept"),
     *("linkages.get", "linkages.propose", "linkages.approve", "linkages.refuse", "linkages.stop"),
     *("member.waiting", "data.choices", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw"),
     *("stats.approve", "stats.refuse", "jobs.approve", "jobs.refuse", "jobs.leave", "jobs.stop", "jobs.withdraw"),

@@ -25,7 +25,7 @@ from node.cli.main import lepton
 from node.core.permits import Kind, Name, Permit, Stop
 from node.edge.rpc import AWAITS_SECOND
 from node.engine.training.requests import ModelRequest
-from node.ledger.contracts import access, agreements, privacy, replicas, rules
+from node.ledger.contracts import access, agreements, privacy, replicas, rules, sharing
 from node.ledger.contracts.access import Operation
 from node.ledger.overlay import Overlay
 from node.testing.cluster import Cluster
@@ -35,6 +35,7 @@ from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import proposed, signed_in
 from tests.members.test_web_studies import confirmed
+from tests.tools.forgery import forging
 from tests.tools.sharing import add_rows, fetched, grant, say
 from tests.tools.study_cluster import ANALYST, study_cluster
 
@@ -119,21 +120,18 @@ async def test_stopping_a_rule_closes_it_and_names_the_remaining_grants(tmp_path
 
 
 @pytest.mark.tier("release")
-async def test_a_bar_is_explained_and_lifting_it_names_the_waiting_requests(tmp_path):
-    questions = []
-    async with granted(tmp_path, confirm=questions.append) as (cluster, member, id_):
+async def test_a_barred_members_request_is_declined_until_the_bar_is_lifted(tmp_path):
+    async with granted(tmp_path) as (cluster, member, id_):
         rule_set = rules.RuleSet("open", ("rows",), (), (), rules.Otherwise(rules.Outcome.ALLOW, "Open."))
         await say(cluster, M1, "rules", "deploy", rules.Deploy(rule_set))
         await member.permits.stop(id_)
         request = await say(cluster, M2, "access", "request", access.Ask(DATA, "other", Operation.DOWNLOAD, None, ""))
-        await cluster.until(lambda: cluster[M1].up.backend.status()["unconfirmed"])
+        await cluster.until(lambda: access.grant_refusal(cluster[M2].up.store.state, request, time_ms=0))
 
         assert (await only(member, "rule"))["blocked"] == [M2]
-        assert "m2 is barred" in (await member.permits.show(request.hex()))["notes"][0]
-        (note,) = (await member.permits.confirm((await only(member, "automatic"))["id"])).notes
+        assert await current_events(member, M1) == []
+        await member.permits.confirm((await only(member, "automatic"))["id"])
 
-        assert request.hex()[:12] in note
-        assert f"effect: {note}" in questions[-1].notes
         assert (await only(member, "rule"))["blocked"] == []
 
 
@@ -178,14 +176,15 @@ async def test_a_tightened_egress_policy_blocks_a_study_and_its_results():
 
 async def test_a_stop_during_the_prompt_cancels_the_confirmation(tmp_path):
     async with granted(tmp_path) as (cluster, member, id_):
-        stop_locally(cluster, Kind.GRANT, id_)
-        slow = Member(cluster[M1].folder.root, confirm=lambda _: stop_locally(cluster, Kind.GRANT, id_))
+        await member.permits.stop(id_)
+        bar = (await only(member, "automatic"))["id"]
+        slow = Member(cluster[M1].folder.root, confirm=lambda _: stop_locally(cluster, Kind.AUTOMATIC, f"{DATA} {M2}"))
 
         with pytest.raises(InvalidArgument, match="stopped or changed meanwhile"):
-            await slow.permits.confirm(id_)
+            await slow.permits.confirm(bar)
 
-        await member.permits.confirm(id_)
-        assert (await only(member, "grant"))["state"] == "active"
+        await member.permits.confirm(bar)
+        assert (await only(member, "automatic"))["state"] == "active"
         with pytest.raises(InvalidArgument, match="does not wait for confirmation"):
             await member.permits.confirm(id_)
 
@@ -211,7 +210,7 @@ async def test_the_commands_need_neither_the_daemon_nor_a_readable_ledger(tmp_pa
         assert "stopped by its owner" in await command(cluster, "permit", "show", id_)
 
 
-async def test_a_revived_grant_is_reported_and_does_not_look_valid(tmp_path):
+async def test_a_revived_grant_does_not_look_valid_and_is_revoked_again(tmp_path):
     async with granted(tmp_path) as (cluster, member, id_):
         authorization = (await member.sharing.authorize("rows", M2)).id
         assert (await member.status())["unconfirmed"] == []
@@ -220,15 +219,25 @@ async def test_a_revived_grant_is_reported_and_does_not_look_valid(tmp_path):
         stop_locally(cluster, Kind.GRANT, id_)
         stop_locally(cluster, Kind.GRANT, authorization)
 
-        assert [claim["id"] for claim in (await member.status())["unconfirmed"]] == [id_, authorization]
-        assert f"lepton permit show {id_[:12]}" in await command(cluster, "status")
-        events = await current_events(member, M1)
-        assert [event.page for event in events] == [f"/permits?id={each}" for each in (id_, authorization)]
         assert not (await member.requests.get(id_))["stands"]
         (data,) = await member.data.list()
         assert (data["authorized"], {each["state"] for each in data["grants"]}) == ([], {"revoked"})
-        await member.permits.stop(authorization)
-        assert [claim["id"] for claim in (await member.status())["unconfirmed"]] == [id_]
+        state = cluster[M2].up.store.state
+        for each in (id_, authorization):
+            await cluster.until(lambda each=each: access.grant_refusal(state, bytes.fromhex(each), time_ms=0))
+
+
+async def test_a_forged_grant_is_reported_and_rejecting_it_ends_no_other(tmp_path):
+    async with granted(tmp_path) as (cluster, member, id_):
+        with forging(cluster, M2) as forger:
+            forged = (await forger.call(M1, "sharing", "authorize", sharing.Authorize(DATA, M2))).hex()
+
+        assert [claim["id"] for claim in (await member.status())["unconfirmed"]] == [forged]
+        assert f"lepton permit show {forged[:12]}" in await command(cluster, "status")
+        assert [event.page for event in await current_events(member, M1)] == [f"/permits?id={forged}"]
+        await member.permits.stop(forged)
+        assert (await member.status())["unconfirmed"] == []
+        assert (await member.requests.get(id_))["stands"]
 
 
 @pytest.mark.tier("release")
@@ -300,8 +309,8 @@ async def test_lists_show_stopped_studies_and_jobs_while_the_ledger_stalls():
 async def test_an_admin_confirms_a_grant_in_the_dashboard_and_an_approver_stops_it_remotely(tmp_path):
     async with Cluster(2) as cluster, dashboard(cluster) as (m1, login, _):
         await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
-        id_ = (await grant(cluster, DATA, M2, Operation.DOWNLOAD)).hex()
-        stop_locally(cluster, Kind.GRANT, id_)
+        with forging(cluster, M2) as forger:
+            id_ = (await forger.call(M1, "sharing", "authorize", sharing.Authorize(DATA, M2))).hex()
         journal_of(m1.folder).append(Permit(Name.of(Kind.KEY, DATA, M2), "<script>\u202e"))
         users = {role: await signed_in(m1, login, role, roles=[role]) for role in ("approver", "auditor", "analyst")}
         approver = users["approver"]

@@ -59,7 +59,7 @@ async def test_table_predicts_the_decisions_of_the_deployed_contract(net, tmp_pa
     assert f"Today's decisions for east on {DATA} (purpose: any): refuse train," in questions[0].notes[0]
     for entry in decisions:
         if entry["member"] == "late":
-            assert entry["decision"] == "ask"
+            assert entry["decision"] == "refuse"
             continue
         operation = access.Operation[entry["operation"].upper()]
         call = access.Ask(DATA, entry["purpose"] or "other", operation, entry["agreement"] and agreement, "")
@@ -107,8 +107,7 @@ async def test_owner_takes_the_budget_from_its_journal(net):
     net.west.up.journal.update(lambda journal: journal.raised_to(Name.of(Kind.BUDGET, DATA), data_account(DATA), 501))
     request = await net.request("south")
 
-    assert state_of(net, request) is access.State.GRANTED
-    assert await net.refusal(request, "south") == Refusal.NO_PERMIT.value
+    assert await net.is_declined(request, "south")
 
 
 async def test_forged_grant_does_not_answer_for_a_person(net):

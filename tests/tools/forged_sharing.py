@@ -8,6 +8,7 @@ from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.unconfirmed import confirmation, unconfirmed
 from node.app.folder.settings import Settings, write_settings
 from node.base.codec import encode
+from node.core.permits import Kind, Name
 from node.edge.rpc.actor import Actor, acting_as
 from node.engine.transfer.requests import ChunksRequest, Fetching
 from node.ledger.contracts import access, agreements, rules
@@ -73,6 +74,12 @@ class Owner:
         """Why the owner serves no chunk for a fetch that was planted under a grant."""
         fetch = await self.planted_fetch(grant, org, data, version)
         return await refusal(self.west, org, ChunksRequest(Fetching(fetch), 0, 1))
+
+    async def is_declined(self, request, org="north", version=1):
+        """Whether the owner has given a rule's grant no permit, has revoked it, and serves nothing under it."""
+        await self.cluster.until(lambda: access.grant_refusal(self.west.up.store.state, request, time_ms=0))
+        has_permit = self.west.up.journal.read().last(Name.of(Kind.GRANT, request)) is not None
+        return not has_permit and "revoked" in await self.refusal(request, org, version=version)
 
     def shown(self):
         return Shown("west", self.west.up.store.state, self.west.up.journal.read())

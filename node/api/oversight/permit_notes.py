@@ -114,8 +114,14 @@ def notes_of(journal: Journal, item: Item) -> Iterator[str]:
             "{lepton permit show} {id}",
             id=permit.name.id[:12],
         )
-    if permit.name.kind is Kind.GRANT and item.state == "unconfirmed" and _is_new_request(journal, permit):
-        yield from _why_not_automatic(journal, decode(access.Basis, permit.terms))
+    if permit.name.kind is Kind.AUTOMATIC and item.state == "unconfirmed":
+        yield Message.note(
+            "grant-not-automatic",
+            "{org} has asked for {data}, but your rules don't decide for it, so the request was declined. If you "
+            "confirm this, it can ask again.",
+            org=permit.orgs[0],
+            data=permit.data[0],
+        )
     if permit.name.kind is Kind.AUTOMATIC and item.state == "active" and not _rules(journal, permit.data[0]):
         yield Message.note(
             "no-rule-in-force", "It has no effect now, because no rule is in force for {data}.", data=permit.data[0]
@@ -163,25 +169,6 @@ def consequences(journal: Journal, permit: Permit, claims: Sequence[Permit]) -> 
             requests=named,
             more=more,
         )
-
-
-def _why_not_automatic(journal: Journal, basis: access.Basis) -> Iterator[str]:
-    name = Name.of(Kind.AUTOMATIC, basis.data, basis.recipient)
-    rules = _rules(journal, basis.data)
-    if journal.stop(name) is not None:
-        reason = Message.note("barred-from-rules", "is barred from automatic grants of {data}", data=basis.data)
-    elif rules and not any(admits(journal, rule, basis.data, basis.recipient) for rule in rules):
-        reason = Message.note("newer-than-rule", "is newer than your rule for {data}", data=basis.data)
-    else:
-        return
-    yield Message.note(
-        "grant-not-automatic",
-        "{org} {reason}, so a rule's grant on the ledger is not your consent. To let your rules decide its "
-        "requests, run: {lepton permit confirm} {id}",
-        org=basis.recipient,
-        reason=reason,
-        id=name.id[:12],
-    )
 
 
 def _is_new_request(journal: Journal, grant: Permit) -> bool:

@@ -8,7 +8,7 @@ from node.app.consent.lifecycle.further_stops import requesters, uses_in_force
 from node.app.consent.lifecycle.key_holders import key_holders
 from node.app.consent.lifecycle.overview import label_of
 from node.base.messages import Message
-from node.core.permits import Kind, Permit
+from node.core.permits import Journal, Kind, Permit
 
 
 def held_keys(shown: Shown, data_sets: Collection[str], members: Collection[str] = ()) -> Iterator[str]:
@@ -93,23 +93,22 @@ def derived_access(shown: Shown, places: Whereabouts, now_ms: int) -> Iterator[s
                 )
 
 
-def derived_option(permits: Collection[Permit]) -> str:
-    """What the option would add to a stop."""
-    return Message.note(
-        "derived-not-included",
-        "To stop the same members' use of {data} too, repeat this with {--with-derived}.",
-        data=", ".join(sorted({data for permit in permits for data in permit.data})),
-    )
-
-
-def derived_stop(permit: Permit) -> str:
-    """What the option has added."""
-    data = ", ".join(permit.data)
-    if permit.name.kind is Kind.AUTOMATIC:
-        return Message.note(
-            "recipient-barred", "{org} is barred from automatic grants of {data}.", org=permit.orgs[0], data=data
-        )
-    return Message.note("derived-stopped", "Also stopped {permit} on {data}.", permit=label_of(permit.name), data=data)
+def further_stops(journal: Journal, permits: Collection[Permit]) -> Iterator[str]:
+    """What a command has stopped without being given its id. A bar matters only where a rule is in force."""
+    ruled = {data for rule in journal.permits(Kind.RULE) for data in rule.data}
+    for permit in permits:
+        data = ", ".join(permit.data)
+        if permit.name.kind is not Kind.AUTOMATIC:
+            yield Message.note(
+                "derived-stopped",
+                "Also stopped {permit} on {data}.",
+                permit=label_of(permit.name),
+                data=data or "a copy",
+            )
+        elif data in ruled:
+            yield Message.note(
+                "recipient-barred", "{org} is barred from automatic grants of {data}.", org=permit.orgs[0], data=data
+            )
 
 
 def revocation(grant: Permit) -> str:

@@ -1,13 +1,17 @@
-"""What every way of taking consent back has in common: the further stops, and the notes on what remains."""
+"""What every way of taking consent back has in common: the further stops, and the notes on what remains.
+
+The end of a member's access to a data set follows its rows: it ends all of that member's grants for the data set, its
+copies and its descendants. Other stops end only their own permit, unless `with_derived` extends them.
+"""
 
 import asyncio
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from node.api.errors import NotAccepted
+from node.api.errors import InvalidArgument, NotAccepted
 from node.api.oversight import stop_notes
 from node.api.oversight.permit_confirmation import trail_fields
 from node.api.oversight.permit_notes import reach_of, remaining_access
@@ -15,7 +19,13 @@ from node.api.oversight.permit_text import one_line
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.whereabouts import Whereabouts, whereabouts
 from node.app.consent.entries.shown import Shown
-from node.app.consent.lifecycle.further_stops import derived_permits, grants_with_keys
+from node.app.consent.lifecycle.further_stops import (
+    access_of,
+    all_uses,
+    derived_permits,
+    following_permits,
+    grants_with_keys,
+)
 from node.app.consent.lifecycle.overview import MALFORMED, never_permitted
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.store import journal_of
@@ -26,18 +36,24 @@ from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
-from node.base.codec import encode
-from node.base.messages import edited
-from node.base.types import Digest, OrgId
-from node.core.permits import Kind, Permit, Stop
+from node.app.folder.vaults import write_private
+from node.base.codec import decode, encode
+from node.base.messages import Message, edited
+from node.base.types import Digest, OrgId, data_owner
+from node.core.permits import Kind, Name, Permit, Stop, gate
 from node.edge.rpc import PENDING, OperatorError, Outcome
 from node.edge.rpc.actor import caller
+from node.edge.vault.records import Records
 from node.ledger.apply import members_at_head
+from node.ledger.contracts import access, sharing
+from node.ledger.contracts.contract import view
 from node.ledger.memory import MemoryState
 from node.ledger.state import Readable
 
 DELIVERY_WAIT_S: Final = 5.0
 POLL_S: Final = 0.1
+
+_Finder = Callable[[Shown, Permit, Whereabouts], Iterable[Permit]]
 
 
 @contextmanager
@@ -73,10 +89,39 @@ async def take_back(session: Session, contract: str, method: str, call: object, 
         return await _take_back(session, contract, method, call, with_derived=with_derived)
 
 
+async def end_access(session: Session, call: sharing.Unauthorize, *, with_derived: bool) -> Outcome:
+    """Like `take_back` for an authorization, but it also works if the member's access was given in another way."""
+    permits = await run_in_thread(lambda: _access_without_authorization(session, call))
+    if not permits:
+        return await take_back(session, sharing.NAME, "unauthorize", call, with_derived=with_derived)
+    async with using_reserve(Folder(session.folder)):
+        stopping = Stopping(session, "")
+        await stopping.stop_and_name(permits)
+        if with_derived:
+            await stopping.include_derived(permits)
+        return await stopping.finish(permits)
+
+
+async def stop_data(session: Session, data: str, why: str) -> Outcome:
+    """End every use of a data set, its copies and its descendants. Raises `InvalidArgument` if it is unknown."""
+    async with using_reserve(Folder(session.folder)):
+        permits = await run_in_thread(lambda: _uses_of(session, data))
+        stopping = Stopping(session, why)
+        await stopping.stop_and_name(permits)
+        if not permits:
+            stopping.notes.append(Message.note("data-unused", "No permit lets anyone use {data}.", data=data))
+        return await stopping.finish([], data)
+
+
 async def _take_back(session: Session, contract: str, method: str, call: object, *, with_derived: bool) -> Outcome:
     withdrawal = Withdrawal(contract, method, encode(call))
     permits = await run_in_thread(lambda: _ended_by(session, withdrawal))
     stopping = Stopping(session, getattr(call, "why", ""))
+    # Before the wait for the ledger, because a stop is in force at once. A failure must not hold up the withdrawal.
+    with suppress(OSError):
+        in_force = await run_in_thread(lambda: _in_force(session, permits[:1]))
+        bars = [permit for permit in permits if permit.name.kind is Kind.AUTOMATIC]
+        await stopping.follow(in_force, spared=[*in_force, *bars])
     try:
         outcome = await session.submit(contract, method, call)
     except NotAccepted as error:
@@ -90,6 +135,9 @@ async def _take_back(session: Session, contract: str, method: str, call: object,
         return await stopping.finish(permits)
     if not permits:
         return outcome
+    if outcome.accepted:
+        # The journal may have lacked what the ledger has just ended.
+        await stopping.follow(permits[:1])
     if with_derived:
         await stopping.include_derived(permits)
     further = await stopping.finish(permits)
@@ -107,21 +155,35 @@ class Stopping:
 
     async def stop(self, permits: Collection[Permit]) -> None:
         """End permits at once, and queue their withdrawals. A stopped member loses the grants whose key it has."""
+        # Rejecting a forged grant, or repeating a stop, takes no other access away.
+        in_force = await run_in_thread(lambda: _in_force(self.session, permits))
         await self._stop(permits, self.why)
+        await self.follow(in_force)
         if grants := await run_in_thread(lambda: self._grants_with_keys(_members(permits))):
             # The reason for stopping a member is not for the ledger.
             await self._stop(grants, "")
             self.notes += map(stop_notes.revocation, grants)
 
-    async def include_derived(self, stopped: Sequence[Permit]) -> None:
-        """Also end their recipients' use of the descendants and copies of their data."""
-        if derived := await run_in_thread(lambda: self._derived(stopped)):
-            await self._stop(derived, self.why)
-            self.notes += map(stop_notes.derived_stop, derived)
+    async def follow(self, ended: Sequence[Permit], spared: Sequence[Permit] = ()) -> None:
+        """Also end their recipients' other access to the same rows. The caller ends those in `spared` itself."""
+        names = {permit.name for permit in spared}
+        following = await run_in_thread(lambda: self._further(ended, _following))
+        await self.stop_and_name([permit for permit in following if permit.name not in names])
 
-    async def finish(self, stopped: Sequence[Permit]) -> Outcome:
-        """Wait briefly for the ledger, and say what remains."""
-        notes = [*self.notes, *await run_in_thread(lambda: list(self._remains(stopped)))]
+    async def include_derived(self, stopped: Sequence[Permit]) -> None:
+        """Also end every use of the descendants and copies of their data with their recipients."""
+        await self.stop_and_name(await run_in_thread(lambda: self._further(stopped, _derived)))
+
+    async def stop_and_name(self, permits: Sequence[Permit]) -> None:
+        """End exactly these permits, which the caller has not named, and add a note for each."""
+        if permits:
+            await self._stop(permits, self.why)
+            journal = await run_in_thread(journal_of(self._folder).read)
+            self.notes += stop_notes.further_stops(journal, permits)
+
+    async def finish(self, stopped: Sequence[Permit], *data_sets: str) -> Outcome:
+        """Wait briefly for the ledger, and say what remains of their data, and of any further data sets."""
+        notes = [*self.notes, *await run_in_thread(lambda: list(self._remains(stopped, data_sets)))]
         pending = await self._undelivered()
         for withdrawal in self._withdrawals:
             notes += withdrawal.pending_notes(has_effect=True) if withdrawal in pending else withdrawal.final_notes
@@ -178,17 +240,18 @@ class Stopping:
         with shown_to(self.session) as shown:
             return [grant for org in members for grant in grants_with_keys(shown, org, _now_ms())]
 
-    def _derived(self, stopped: Sequence[Permit]) -> list[Permit]:
+    def _further(self, stopped: Sequence[Permit], find: _Finder) -> list[Permit]:
+        if not stopped:
+            return []
+        further = {}
         with shown_to(self.session) as shown:
-            derived = {}
             for permit in stopped:
-                others = whereabouts(self._folder, shown, permit.data).others
-                for each in derived_permits(shown, permit, others, _now_ms()):
-                    derived[each.name] = each
-        return list(derived.values())
+                for each in find(shown, permit, whereabouts(self._folder, shown, permit.data)):
+                    further[each.name] = each
+        return list(further.values())
 
-    def _remains(self, stopped: Sequence[Permit]) -> Iterator[str]:
-        data_sets = sorted({data for permit in stopped for data in permit.data})
+    def _remains(self, stopped: Sequence[Permit], named: Collection[str]) -> Iterator[str]:
+        data_sets = sorted({data for permit in stopped for data in permit.data}.union(named))
         reach = reach_of(self.session.folder)
         with shown_to(self.session) as shown:
             yield from stop_notes.held_keys(shown, (), _members(stopped))
@@ -200,16 +263,70 @@ class Stopping:
                 yield from stop_notes.held_keys(shown, related.union(places.data_sets))
                 yield from stop_notes.derived_access(shown, places, _now_ms())
                 yield from stop_notes.sent_files(places)
-        if derived := self._derived(stopped):
-            yield stop_notes.derived_option(derived)
+
+
+def _following(shown: Shown, stopped: Permit, places: Whereabouts) -> Iterable[Permit]:
+    return following_permits(shown, stopped, places.data_sets, _now_ms())
+
+
+def _derived(shown: Shown, stopped: Permit, places: Whereabouts) -> Iterable[Permit]:
+    return derived_permits(shown, stopped, places.others, _now_ms())
+
+
+def _in_force(session: Session, permits: Collection[Permit]) -> list[Permit]:
+    if not permits:
+        return []
+    journal = journal_of(Folder(session.folder)).read()
+    return [permit for permit in permits if gate.why_ended(journal, permit.name, _now_ms()) is None]
+
+
+def _access_without_authorization(session: Session, call: sharing.Unauthorize) -> list[Permit]:
+    """Nothing if the member has an authorization, or no grant at all."""
+    with suppress(OSError, *MALFORMED), shown_to(session) as shown:
+        data_sets = whereabouts(Folder(session.folder), shown, [call.data]).data_sets
+        permits = list(access_of(shown, [call.recipient], data_sets, _now_ms()))
+        bases = [decode(access.Basis, permit.terms) for permit in permits if permit.name.kind is Kind.GRANT]
+        is_authorized = any(basis.operation is None and basis.data == call.data for basis in bases)
+        if bases and not is_authorized and data_owner(call.data) == shown.org:
+            return permits
+    return []
+
+
+def _uses_of(session: Session, data: str) -> list[Permit]:
+    folder = Folder(session.folder)
+    with shown_to(session) as shown:
+        data_sets = whereabouts(folder, shown, [data]).data_sets
+        permits = {permit.name: permit for permit in all_uses(shown, data_sets, _now_ms())}
+        if not permits and not _is_known(folder, shown, data):
+            raise InvalidArgument(
+                Message.of("this member has no data set {data}; to list them: {lepton data list}", data=data)
+            )
+    return list(permits.values())
+
+
+def _is_known(folder: Folder, shown: Shown, data: str) -> bool:
+    if sharing.data_set(view(shown.state, sharing.NAME), data) is not None:
+        return True
+    return any(f"{shown.org}/{name}" == data for name in Records(folder.vault, shown.org, write_private).names())
 
 
 def _ended_by(session: Session, withdrawal: Withdrawal) -> list[Permit]:
     """Nothing if the journal is damaged, which must not hold up the withdrawal."""
     with suppress(OSError, *MALFORMED), shown_to(session) as shown:
         names = [stop.name for stop in stops_of(shown, withdrawal, repeats=True)]
-        return [shown.journal.last(name) or never_permitted(shown.journal, name) for name in names]
+        return [_permit_named(shown, name) for name in names]
     return []
+
+
+def _permit_named(shown: Shown, name: Name) -> Permit:
+    """A restored journal may lack a grant that the ledger has."""
+    if (permit := shown.journal.last(name)) is not None:
+        return permit
+    if name.kind is Kind.GRANT:
+        for grant in shown.grants():
+            if grant.name == name:
+                return grant
+    return never_permitted(shown.journal, name)
 
 
 def _members(permits: Collection[Permit]) -> list[OrgId]:

@@ -63,6 +63,19 @@ ROWS: Final = (
         commands=("permit stop",),
     ),
     Operation(
+        "permits.stop_data",
+        APPROVER,
+        "records",
+        Method(
+            "End every use of a data set, its copies and derived data sets. All members see why.",
+            "Outcome",
+            {"name": Text},
+            {"why": Text},
+        ),
+        has_form=True,
+        commands=("permit stop-data",),
+    ),
+    Operation(
         "permits.confirm",
         APPROVER,
         "records",

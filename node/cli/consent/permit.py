@@ -85,6 +85,25 @@ def stop(
     )
 
 
+@commands.command("stop-data")
+def stop_data(
+    context: typer.Context,
+    name: Annotated[str, typer.Argument(help="The data set's name.")],
+    why: Annotated[str, typer.Option(help="The reason. All members may see it.")] = "",
+    json: Json = False,
+) -> None:
+    """End every use of a data set, its copies and the data sets that are derived from it.
+
+    This revokes all grants and authorizations, ends the grants by access rules, and stops all jobs, studies, tasks and
+    linkages on them. It cannot be undone, but deletes nothing. It takes one person, and works without the daemon.
+    Data that was already sent cannot be recalled. See docs/stopping.md.
+
+    Example: lepton permit stop-data patients --why "ethics approval has ended"
+    """
+    done = f"Stopped all use of {name}."
+    publish(context.obj, lambda member: member.permits.stop_data(name, why=why), json=json, done=done)
+
+
 @commands.command()
 def confirm(
     context: typer.Context,

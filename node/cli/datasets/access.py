@@ -159,6 +159,8 @@ def revoke(
 ) -> None:
     """Revoke a grant, and bar that member from automatic grants of the data set.
 
+    That member also loses its other grants for the data set, its copies and the data sets that are derived from it.
+
     Members stop serving the data under this grant, and training stops using it. Data that was already received cannot
     be recalled. The next version of the data set gets a new key, which the other organisation does not receive.
 
@@ -208,8 +210,9 @@ def authorize(
 def unauthorize(
     context: typer.Context, name: Name, to: Recipient, with_derived: WithDerived = False, json: Json = False
 ) -> None:
-    """Revoke an authorisation, and bar that member from automatic grants of the data set.
+    """End a member's access to a data set, however it was given, and bar it from automatic grants.
 
+    This also covers copies, and the data sets that are derived from it.
     Data that was already received cannot be recalled.
 
     Example: lepton data unauthorize patients --to budapest
@@ -218,7 +221,7 @@ def unauthorize(
         context.obj,
         lambda member: member.sharing.unauthorize(name, to, with_derived=with_derived),
         json=json,
-        done=f"Revoked the authorisation of {to} for {name}. {NO_RECALL}",
+        done=f"Revoked the access of {to} to {name}. {NO_RECALL}",
     )
 
 

@@ -119,10 +119,17 @@ def rule_in_force(shown: Shown, data: str) -> Permit | None:
 
 def admits(journal: Journal, rule: Permit, data: str, org: OrgId) -> bool:
     """Whether the rule may decide for this requester: not after a revocation, nor if it is newer than the rule."""
-    name = Name.of(Kind.AUTOMATIC, data, org)
-    if journal.stop(name) is not None:
+    if is_barred(journal, data, org):
         return False
-    return org in rule.orgs or journal.permit(name) is not None
+    return org in rule.orgs or journal.permit(Name.of(Kind.AUTOMATIC, data, org)) is not None
+
+
+def is_barred(journal: Journal, data: str, org: OrgId) -> bool:
+    """Whether a revocation bars a member from grants by rule. It also covers the data sets that are derived later."""
+    if journal.permit(Name.of(Kind.AUTOMATIC, data, org)) is not None:
+        return False
+    names = (data, *(source.data for source in journal.lineage.ancestors(data)))
+    return any(journal.stop(Name.of(Kind.AUTOMATIC, name, org)) is not None for name in names)
 
 
 @lru_cache(CACHED_MAX)

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
+from node.app.consent.entries import declines
 from node.app.consent.entries.grant_terms import stated_terms
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.stops import new_stops
@@ -123,7 +124,8 @@ class Grant(PermitKind):
         return access.NAME, "revoke", access.Revoke(basis.id, why)
 
     def unconfirmed(self, shown: Shown) -> Iterable[Permit]:
-        return shown.missing(shown.grants())
+        """The daemon revokes a stopped one, so nothing about it waits for a person."""
+        return (grant for grant in shown.missing(shown.grants()) if shown.journal.stop(grant.name) is None)
 
     def is_open(self, shown: Shown, decision: Decision) -> bool:
         request = access.store.request(view(shown.state, access.NAME), id_in(decision.subject))
@@ -144,6 +146,9 @@ def revocation(shown: Shown, grant: Name, data: str, org: OrgId) -> list[Stop]:
     """Only once, because an approver may lift the bar afterwards."""
     if shown.journal.stop(grant) is not None:
         return []
+    request = access.store.request(view(shown.state, access.NAME), id_in(grant.subject))
+    if request is not None and request.why in declines.REASONS:
+        return [Stop(grant, request.why)]
     return new_stops(shown.journal, [grant, *_barred(shown.journal, data, org)], ON_LEDGER)
 
 
@@ -162,6 +167,9 @@ def _authorization_names(shown: Shown, call: sharing.Unauthorize) -> Iterator[Na
     for grant in _grants_to(shown.journal, call.data, call.recipient):
         if decode(access.Basis, grant.terms).operation is None:
             yield grant.name
+    authorization = sharing.authorized_by(view(shown.state, sharing.NAME), call.data, call.recipient)
+    if authorization is not None and data_owner(call.data) == shown.org:
+        yield Name.of(Kind.GRANT, authorization)
     yield from _barred(shown.journal, call.data, call.recipient)
 
 

@@ -3,16 +3,17 @@
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, replace
 
+from node.app.consent.entries import declines
 from node.app.consent.entries.access_rules import admits, grants_nothing, rule_in_force
-from node.app.consent.entries.shown import RuleOptions, Shown
+from node.app.consent.entries.shown import RuleOptions, Shown, id_in
 from node.app.consent.entries.stops import family_names, new_stops
 from node.app.consent.kinds.interface import ON_LEDGER, Local, Unilateral
 from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack
 from node.app.text.timestamps import iso
 from node.base.codec import decode, encode
-from node.base.types import Digest, Height
+from node.base.types import Digest, Height, data_owner
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
-from node.ledger.contracts import rules, sharing
+from node.ledger.contracts import access, rules, sharing
 from node.ledger.contracts.access.rule_decisions import data_facts
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
@@ -64,12 +65,16 @@ class Automatic(Local):
     needs_admin = False
 
     def unconfirmed(self, shown: Shown) -> Iterable[Permit]:
-        """The new or barred members whose requests a rule has granted on the ledger."""
+        """The new or barred members whose requests were declined, although a rule had granted them on the ledger."""
         permits = {}
-        for basis in shown.granted_requests():
+        for stop in shown.journal.stops():
+            if stop.name.kind is not Kind.GRANT or stop.reason != declines.NOT_ADMITTED:
+                continue
+            basis = access.basis(shown.state, id_in(stop.name.subject))
+            if basis is None or data_owner(basis.data) != shown.org:
+                continue
             rule = rule_in_force(shown, basis.data)
-            is_undecided = not shown.journal.history(shown.grant(basis).name)
-            if rule is not None and is_undecided and not admits(shown.journal, rule, basis.data, basis.recipient):
+            if rule is not None and not admits(shown.journal, rule, basis.data, basis.recipient):
                 permits[basis.data, basis.recipient] = shown.automatic(basis.data, basis.recipient)
         return list(permits.values())
 

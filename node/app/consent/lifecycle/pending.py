@@ -52,6 +52,11 @@ class PendingState:
                 self.damaged.append(str(self._files.directory / name))
         self.stored.sort(key=lambda stored: stored.time_ms)
 
+    def add(self, withdrawal: Withdrawal) -> None:
+        """Queue a call whose stops the journal already has. Raises `OSError`."""
+        self._files.add(withdrawal)
+        self.refresh()
+
     @property
     def revision(self) -> object:
         return self.committed.revision, self._names

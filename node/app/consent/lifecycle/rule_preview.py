@@ -12,6 +12,7 @@ from node.app.consent.entries.access_rules import (
     allows_version,
     budget_percent,
     grants_nothing,
+    is_barred,
     own_counts,
     rule_allows_version,
 )
@@ -21,7 +22,7 @@ from node.app.consent.entries.shown import Shown, id_in
 from node.base.codec import decode
 from node.base.messages import Message
 from node.base.types import ZERO_DIGEST, Digest, Height, OrgId
-from node.core.permits import Kind, Name, Permit, gate
+from node.core.permits import Kind, Permit, gate
 from node.edge.rpc.contract_shapes import ContractDecision
 from node.ledger.contracts import access, agreements, membership, rules, sharing
 from node.ledger.contracts.access.rule_decisions import data_facts, request_facts, version_facts
@@ -229,7 +230,11 @@ class Preview:
         decision = self.compiled.decide(facts, self.compiled.rules.name, 1)
         outcome = decision.outcome
         if outcome is rules.Outcome.ALLOW and not self._is_honoured(data, facts):
-            outcome = rules.Outcome.ASK
+            # The ledger refers a request outside the agreements to a person. The daemon declines the others.
+            is_referred = agreement is None and agreements.is_limited(
+                view(self.shown.state, agreements.NAME), data, org
+            )
+            outcome = rules.Outcome.ASK if is_referred else rules.Outcome.REFUSE
         return {
             "data": data,
             "earlier_versions": [],
@@ -251,7 +256,7 @@ class Preview:
         """Whether the owner's daemon would honour the ledger's grant without a person."""
         journal = self.shown.journal
         org = facts.requester
-        if org not in self._members or journal.stop(Name.of(Kind.AUTOMATIC, data, org)) is not None:
+        if org not in self._members or is_barred(journal, data, org):
             return False
         if facts.agreement is None and self._limit.applies(data, org):
             return False

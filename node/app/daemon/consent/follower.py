@@ -1,9 +1,15 @@
-"""Follows the ledger in the journal: records what has ended, counts fetches, and applies the owner's access rules."""
+"""Follows the ledger in the journal: records what has ended, counts fetches, and applies the owner's access rules.
+
+In the other direction, it revokes the grants that the journal has ended or declined, so that both sides see one state.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Final
+
+import structlog
 
 from node.app.consent.entries.access_rules import FETCHES, counted, extended_by_rule, granted_by_rule, missed_counts
 from node.app.consent.entries.following import lapses
@@ -16,8 +22,10 @@ from node.app.consent.entries.spending import has_running_work, missed_releases,
 from node.app.consent.entries.version_numbers import missed_pins
 from node.app.consent.lifecycle.endings import ended, missed_withdrawals
 from node.app.consent.lifecycle.key_holders import missed_keys
+from node.app.consent.lifecycle.overview import MALFORMED
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.store import JournalFile
+from node.app.consent.lifecycle.unserved import declined, is_recent, revocations
 from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
 from node.base.codec import decode
 from node.base.ports import Clock, Writes
@@ -29,9 +37,11 @@ from node.engine.submitter import VALID_MS
 from node.ledger.contracts import access, agreements, linkages, privacy, rules, sharing, studies
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import touches
-from node.ledger.system import head
+from node.ledger.system import HEAD_KEY, head
 
 POLL_S: Final = 1.0
+
+log = structlog.get_logger()
 
 
 class LedgerFollower(Capability):
@@ -61,6 +71,9 @@ class LedgerFollower(Capability):
         """Totals are compared once per start, because nothing shows that the journal alone was lost or restored."""
         self._followed: object = None
         self._awaited = AwaitedResults()
+        self._known_ms = 0 if pending.get(HEAD_KEY) is None else head(pending).time_ms
+        """The ledger's time at the start, or after a restore. Later grants by rule were never decided before."""
+        self._revoked: object = None
 
     def is_catching_up(self) -> bool:
         """Whether a restored journal still lacks the stops and the spending that the ledger has. Raises `OSError`."""
@@ -110,12 +123,14 @@ class LedgerFollower(Capability):
             # A used slot can be sent again for free, so an intact journal takes none from the ledger.
             self._write(missed_releases)
             self._write(missed_keys)
+            self._known_ms = head(self._pending).time_ms
         if self._is_restored or not (self._has_counted or has_running_work(self._pending, self._org)):
             self._write(missed_totals)
             self._has_counted = True
         self._has_gap = self._is_restored = False
         self._journal.reconcile(lapses)
         self._apply_rules()
+        self._revoke_unserved()
 
     def record_results(self) -> None:
         """Record the results of the jobs that have ended. Raises `OSError`.
@@ -135,7 +150,7 @@ class LedgerFollower(Capability):
 
     def _apply_rules(self) -> None:
         journal = self._journal.read()
-        if not journal.permits(Kind.RULE):
+        if not journal.permits(Kind.RULE, stopped=True):
             return
         for basis in Shown(self._org, self._pending, journal).granted_requests():
             if journal.history(Name.of(Kind.GRANT, basis.id)):
@@ -144,7 +159,24 @@ class LedgerFollower(Capability):
                 latest = self._vault().records.version(basis.data.partition("/")[2])
             except VaultError:
                 continue
-            self._write(partial(granted_by_rule, basis=basis, latest=latest, now_ms=self._clock.now().wall_ms))
+            now_ms = self._clock.now().wall_ms
+            self._write(partial(granted_by_rule, basis=basis, latest=latest, now_ms=now_ms))
+            self._write(partial(declined, basis=basis, known_ms=self._known_ms, now_ms=now_ms))
+
+    def _revoke_unserved(self) -> None:
+        journal = self._journal.read()
+        revision = self._pending.revision, journal.length
+        if revision == self._revoked:
+            return
+        now_ms = self._clock.now().wall_ms
+        # A forged record must not stop the daemon.
+        with suppress(*MALFORMED):
+            for withdrawal in list(revocations(Shown(self._org, self._pending, journal), now_ms)):
+                if self._pending.is_valid(withdrawal):
+                    self._pending.add(withdrawal)
+                    log.warning("revoking a grant that this member does not serve", what=withdrawal.title)
+        if not any(is_recent(stop, now_ms) for stop in journal.stops()):
+            self._revoked = revision
 
     def _ruled_fetch(self, key: bytes, fetch: Fetched, shown: Shown) -> Iterable[Entry]:
         now_ms = self._clock.now().wall_ms

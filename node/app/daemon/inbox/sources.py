@@ -61,6 +61,12 @@ def _unconfirmed(context: Context) -> Iterator[InboxItem]:
             command=Message.of("{lepton permit show} {id}", id=claim["id"][:12]),
             operation="permits.confirm",
         )
+        if claim["kind"] == "automatic":
+            item = replace(
+                item,
+                text="Your access rules don't decide for a member that has asked for data: {what}",
+                title="Your access rules don't decide for a member that has asked for data",
+            )
         if claim["kind"] == "member":
             item = replace(
                 item,
