@@ -5,6 +5,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
@@ -13,6 +14,7 @@ from node.api.accepting import takes_accept
 from node.api.arguments import check_reason
 from node.api.compute.archive import archive_name, write_archive
 from node.api.compute.held_results import to_review
+from node.api.compute.machines import require_machine
 from node.api.compute.stores import submissions_of, task_store_of
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.oversight.comments import commenting
@@ -20,6 +22,7 @@ from node.api.oversight.signing_off import sign
 from node.api.session import Session, run_in_thread
 from node.api.shapes import ItemLog, Task, TaskResult
 from node.app.consent.entries.task_approvals import binding
+from node.app.consent.entries.task_lenders import lenders_of, naming
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail
@@ -74,11 +77,13 @@ class Sharing:
     """What a task sends to other members besides its program, items and settings."""
 
     files: Mapping[Path, int]
-    """The size of each file in bytes."""
+    """The size in bytes of each file that leaves this member."""
     members: tuple[str, ...]
-    """The owners of the task's data sets or, if it has none, this member's current providers."""
+    """The owners of the task's data sets, its `lenders`, or this member's current providers if it is open."""
     is_open: bool
-    """Whether any other member that runs items also receives the files."""
+    """Whether any member may run items, because the task has no data sets, files or `lenders`."""
+    unused_providers: tuple[str, ...] = ()
+    """Those that lend to this member, if the task stays here because it has files and no `lenders`."""
 
 
 class Tasks:
@@ -103,8 +108,8 @@ class Tasks:
     async def run(self, file: Path | str, *, accept: Sequence[str] = ()) -> Outcome:
         """Publish a task, whose items then run on members with free capacity.
 
-        Its name, size, data sets and purpose become permanently visible to all members. Its `files` are sent to other
-        members; `sharing` lists them.
+        Its name, size, data sets and purpose become permanently visible to all members. Its `files` are sent only to
+        its `lenders`, or to the owners of its data sets; `sharing` lists them.
 
         Args:
             file: The TOML task file.
@@ -114,7 +119,7 @@ class Tasks:
             The outcome, whose `id` is the task's id.
 
         Raises:
-            InvalidArgument: No machine is large enough for one item.
+            InvalidArgument: No machine that it may use is large enough for one item, or a lender is not a member.
             DaemonRefused: This member may not compute on one of the data sets.
         """
         # Imported lazily: loads pyarrow.
@@ -156,6 +161,7 @@ class Tasks:
             ),
             is_remote=is_remote,
             approval=approval,
+            lenders=spec.lenders,
         )
         for warning in warnings:
             session.say(warning)
@@ -164,7 +170,8 @@ class Tasks:
     async def retry(self, task: str, *, run_at_most: str | None = None, item_run_at_most: str | None = None) -> Outcome:
         """Publish a task that runs the failed and missing items of an ended one, and combines the results of both.
 
-        It has the same program, settings and files. Items on data sets need a grant that is still in force.
+        It has the same program, settings, files and lenders. Items on data sets need a grant that is still in force. A
+        task that ran under an approver's approval cannot be retried.
 
         Args:
             task: One of this member's tasks, which ended with an error in the last 7 days.
@@ -179,13 +186,14 @@ class Tasks:
         """
         await _import_submitting()
         # Imported lazily: loads the kinds of permit.
-        from node.api.compute.submitting import check_retry
-        from node.app.tasks.retries import prepare_retry, rest_of
+        from node.api.compute.submitting import check_retry, rest_to_retry
+        from node.app.tasks.retries import prepare_retry
 
         session, id_ = self._session, await self._session.find("task", task)
         self._require_kept(id_)
-        rest = await run_in_thread(lambda: rest_of(session.folder, id_))
-        is_remote = await check_retry(session, rest.terms)
+        rest = await run_in_thread(lambda: rest_to_retry(session, id_))
+        is_remote = await check_retry(session, rest)
+        lenders = await run_in_thread(lambda: lenders_of(journal_of(Folder(session.folder)).read(), rest.terms.inputs))
         grant_ids = await self._grants([source.data for source in rest.terms.sources], rest.terms.purpose)
         sources = tuple(Source(data, grant) for data, grant in grant_ids.items())
         rest = replace(rest, terms=replace(rest.terms, sources=sources))
@@ -193,7 +201,9 @@ class Tasks:
         keys = [key.secret for key in await run_in_thread(lambda: load_data_keys(session.folder, passphrase))]
         limits = {"run_at_most": run_at_most, "item_run_at_most": item_run_at_most}
         return await self._propose(
-            lambda inputs: prepare_retry(session.folder, rest, keys, inputs, **limits), is_remote=is_remote
+            lambda inputs: prepare_retry(session.folder, rest, keys, inputs, **limits),
+            is_remote=is_remote,
+            lenders=lenders,
         )
 
     async def logs(self, task: str, item: int | None = None) -> Sequence[ItemLog]:
@@ -224,11 +234,17 @@ class Tasks:
         return grant_ids
 
     async def _propose(
-        self, prepare: Callable[[NewInputs], Propose], *, is_remote: bool, approval: Name | None = None
+        self,
+        prepare: Callable[[NewInputs], Propose],
+        *,
+        is_remote: bool,
+        lenders: Sequence[str] | None,
+        approval: Name | None = None,
     ) -> Outcome:
         """Store a task's inputs with `prepare`, which blocks, and submit it. A refusal deletes them."""
         session = self._session
-        inputs = await run_in_thread(lambda: NewInputs.encrypted(session.folder, is_unique=approval is not None))
+        is_unique = approval is not None or lenders is not None
+        inputs = await run_in_thread(lambda: NewInputs.encrypted(session.folder, is_unique=is_unique))
         may_run, stack = False, ExitStack()
         try:
             await run_in_thread(lambda: stack.enter_context(self._task_store.inputs.proposing()))
@@ -238,7 +254,7 @@ class Tasks:
             if approval is not None:
                 await run_in_thread(lambda: journal_of(Folder(session.folder)).append(binding(approval, terms.inputs)))
             if not terms.sources:
-                await self._require_machine(session.settings.org, terms.needs)
+                await self._limit_to(lenders, terms)
             # Without an answer, the proposal may still reach the ledger.
             may_run = True
             return await session.submit("tasks", "propose", terms)
@@ -250,6 +266,18 @@ class Tasks:
                 if not may_run:
                     await run_in_thread(inputs.discard)
 
+    async def _limit_to(self, lenders: Sequence[str] | None, terms: Propose) -> None:
+        """Record who may run a task that names no data sets. Raises `InvalidArgument` if nobody can."""
+        session = self._session
+        digests = await run_in_thread(lambda: self._task_store.inputs.digests(terms.inputs))
+        has_files = digests != [terms.inputs.hex()]
+        if lenders is None and has_files:
+            lenders = ()
+        await require_machine(session, terms.needs, lenders)
+        if lenders is not None:
+            journal = journal_of(Folder(session.folder))
+            await run_in_thread(lambda: journal.update(partial(naming, terms.inputs, lenders)))
+
     async def sharing(self, file: Path | str) -> Sharing:
         """Return the files that `run` would share for this task file, and their recipients."""
         # Imported lazily: loads pyarrow.
@@ -257,7 +285,7 @@ class Tasks:
 
         spec, org = read_task_file(Path(file)), self._session.settings.org
         files = shared_files(Path(file), spec)
-        return sharing_of(org, files, spec.data, await self._session.client.query(topics.RESOURCES))
+        return sharing_of(org, files, spec.data, spec.lenders, await self._session.client.query(topics.RESOURCES))
 
     async def submissions(self) -> builtins.list[Submission]:
         """List the tasks of remote users that wait for an approver, oldest first, with their programs."""
@@ -274,7 +302,7 @@ class Tasks:
         return await run_in_thread(lambda: approve(self._session, submission))
 
     async def refuse(self, submission: str) -> Outcome:
-        """Remove one of `submissions`, or take back its approval. There is no transaction."""
+        """Remove one of `submissions`, or take back its approval, even after the run. There is no transaction."""
         # Imported lazily: loads the training engine.
         from node.api.compute.approving import refuse
 
@@ -408,37 +436,21 @@ class Tasks:
         store = self._task_store
         return await run_in_thread(lambda: [_with_details(store, task) for task in tasks])
 
-    async def _require_machine(self, org: str, needs: Any) -> None:
-        """Raise `InvalidArgument`, listing each provider's capacity, if no machine can run one item."""
-        status = await self._session.client.status()
-        own = status["machines"] if status["cluster"] is None else status["cluster"]["item_max"]
-        lending = await self._session.client.query(topics.RESOURCES)
-        capacities: dict[str, Mapping[str, Any]] = {org: own}
-        capacities |= {offer["org"]: offer["total"] for offer in lending["offers"] if offer["org"] != org}
-        wanted = {"cpu": needs.cpu, "memory_mb": needs.memory_mb, "gpu": needs.gpu}
-        able = {provider for provider, has in capacities.items() if all(has[name] >= wanted[name] for name in wanted)}
-        if not able:
-            sizes = {provider: f"has {_machine(capacity)}" for provider, capacity in capacities.items()}
-            if status["cluster"] is not None:
-                sizes[org] += " on its smallest Dask worker"
-            if status["compute_error"] is not None:
-                sizes[org] = f"cannot run items: {status['compute_error']}"
-            available = "; ".join(f"{provider} {size}" for provider, size in sizes.items())
-            raise InvalidArgument(f"no member can run this task: an item needs {_machine(wanted)}, and {available}")
-        if able <= {peer["org"] for peer in status["peers"] if not peer["connected"]}:
-            self._session.say(
-                f"The task will wait: no member that can run it is connected ({', '.join(sorted(able))})."
-            )
 
-
-def sharing_of(org: str, files: Mapping[Path, int], data: Sequence[str], lending: LedgerLending) -> Sharing:
+def sharing_of(
+    org: str, files: Mapping[Path, int], data: Sequence[str], lenders: Sequence[str] | None, lending: LedgerLending
+) -> Sharing:
     """Who receives the files of a task of `org` that names these data sets."""
-    if data:
-        owners = sorted({data_owner(entry) or org for entry in data} - {org})
-        return Sharing(files if owners else {}, tuple(owners), is_open=False)
+    if data or lenders is not None:
+        named = {data_owner(entry) or org for entry in data} or set(lenders or ())
+        others = tuple(sorted(named - {org}))
+        return Sharing(files if others else {}, others, is_open=False)
     providers = {entry["org"] for entry in lending["offers"] if not entry["orgs"] or org in entry["orgs"]}
     providers |= {entry["provider"] for entry in lending["leases"] if entry["holder"] == org and entry["provider"]}
-    return Sharing(files, tuple(sorted(providers - {org})), is_open=True)
+    others = tuple(sorted(providers - {org}))
+    if files:
+        return Sharing({}, (), is_open=False, unused_providers=others)
+    return Sharing({}, others, is_open=True)
 
 
 def _with_details(store: TaskStore, task: LedgerTask) -> Task:
@@ -458,11 +470,6 @@ def _with_details(store: TaskStore, task: LedgerTask) -> Task:
 
 def _is_visible_letter(char: str) -> bool:
     return char.isalnum() and char not in _BLANK_LETTERS
-
-
-def _machine(amount: Mapping[str, Any]) -> str:
-    gpus = f" and {counted(amount['gpu'], 'GPU')}" if amount["gpu"] else ""
-    return f"{counted(amount['cpu'], 'core')}, {amount['memory_mb']} MB of memory{gpus}"
 
 
 async def _import_submitting() -> None:

@@ -15,6 +15,7 @@ from node.api.compute.archive import archive_name, write_archive
 from node.api.shapes import ItemLog, Task, TaskResult
 from node.api.tasks import NOT_ENDED
 from node.app.folder.settings import Folder
+from node.app.tasks.approved_runs import is_withheld
 from node.base.types import Digest
 from node.base.work import without_details
 from node.engine.tasks.items import with_earlier
@@ -25,6 +26,7 @@ from node.web.staging import StagingDirectory, staged_text
 
 FAILURES_SHOWN_MAX: Final = 100
 _NOT_SHOWN: Final = "The reason is shown to the users who may read the task's results."
+_WITHHELD: Final = "the approval of this run is no longer in force, so its results, files and logs stay on the server"
 
 
 async def task_detail(member: Member, request: Request) -> PageData:
@@ -52,12 +54,13 @@ async def run(request: Request, member: Member, text: str, source: str = "", fil
 
 async def get(request: Request, member: Member, task: str) -> Task:
     """A task as the user may see it."""
-    return _visible(request, await member.tasks.get(task))
+    return await asyncio.to_thread(_visible, request, await member.tasks.get(task))
 
 
 async def listing(request: Request, member: Member) -> list[Task]:
     """The recent tasks as the user may see them."""
-    return [_visible(request, task) for task in await member.tasks.list()]
+    tasks = await member.tasks.list()
+    return await asyncio.to_thread(lambda: [_visible(request, task) for task in tasks])
 
 
 async def result(request: Request, member: Member, task: str) -> TaskResult | None:
@@ -65,6 +68,8 @@ async def result(request: Request, member: Member, task: str) -> TaskResult | No
     details = await member.tasks.get(task)
     if (end := await member.tasks.result(details["id"])) is None:
         return None
+    if await asyncio.to_thread(_is_withheld, request, details["id"]):
+        return _without_outputs(end)
     hides_own = await _hides_own_runs(request, member, details["id"])
     # Errors are redacted where they are stored, except in the results of releases up to 0.7.0.
     if hides_own and end["combining_failed"] is not None:
@@ -82,6 +87,7 @@ async def logs(request: Request, member: Member, task: str, item: int | None = N
     """The logs of items, without what may quote this member's rows. The caller has checked the permission."""
     details, org = await member.tasks.get(task), (await member.status())["org"]
     runs = await member.tasks.logs(details["id"], item)
+    await _require_approval(request, details["id"])
     # They are left out entirely, because even the fact of a failure may wait for review.
     hides_own = await _hides_own_runs(request, member, details["id"])
     visible = [one for one in runs if not (hides_own and one["runner"] == org)]
@@ -95,6 +101,7 @@ async def download(request: Request, member: Member, task: str) -> Response:
     """The archive of an ended task. The caller has checked the permission."""
     if (end := await result(request, member, task)) is None:
         raise InvalidArgument(NOT_ENDED)
+    await _require_approval(request, end["task"])
     request.state.subject = {"task": end["task"], "format": "zip"}
     # An approver may have accepted a program on data because its `combine` aggregates the values.
     with_values = not await _hides_own_runs(request, member, end["task"])
@@ -111,6 +118,38 @@ async def download(request: Request, member: Member, task: str) -> Response:
             await asyncio.to_thread(write)
         on_failure.pop_all()
     return FileResponse(path, filename=path.name, background=BackgroundTask(directory.close))
+
+
+def _is_withheld(request: Request, task: str) -> bool:
+    return is_withheld(Folder(request.app.state.folder), Digest(bytes.fromhex(task)))
+
+
+async def _require_approval(request: Request, task: str) -> None:
+    if await asyncio.to_thread(_is_withheld, request, task):
+        raise InvalidArgument(_WITHHELD)
+
+
+def _without_outputs(end: TaskResult) -> TaskResult:
+    """Only what the ledger shows. Even whether an item has failed depends on the rows."""
+    return {
+        "task": end["task"],
+        "name": end["name"],
+        "state": end["state"],
+        "why": end["why"],
+        "value": None,
+        "combining_failed": None,
+        "items": {"all": end["items"]["all"], "done": 0},
+        "failures": [],
+        "runners": {},
+        "left_out": {},
+        "unreproducible": False,
+        "verified": {},
+        "rejected": [],
+        "unverified_files": [],
+        "failed": 0,
+        "error": _WITHHELD,
+        "warnings": [],
+    }
 
 
 async def _hides_own_runs(request: Request, member: Member, task: str) -> bool:
@@ -131,7 +170,9 @@ def _may_read(request: Request, task: Task) -> bool:
 
 
 def _visible(request: Request, task: Task) -> Task:
-    """Why a member's result was rejected may quote values, and the number of failures depends on them."""
+    """Why a member's result was rejected may quote values, and the number of failures depends on them. Blocks."""
+    if task["state"] != "active" and _is_withheld(request, task["id"]):
+        return {**task, "left_out": {}, "error": _WITHHELD}
     if _may_read(request, task):
         return task
     left_out = dict.fromkeys(task["left_out"], _NOT_SHOWN)

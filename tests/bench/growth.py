@@ -134,7 +134,9 @@ async def _tasks(cluster: ProcessCluster, members: Sequence[Member], count: int)
     root = cluster.root
     (root / "work.py").write_text(PROGRAM)
     (root / "offer.toml").write_text('cpu = 1\nmemory = "2 GB"\n')
-    (root / "task.toml").write_text(f'program = "work.py"\nsplit = {TASK_ITEMS}\nfiles = ["input.txt"]\n')
+    names = [(await lender.status())["org"] for lender in lenders]
+    task = f'program = "work.py"\nsplit = {TASK_ITEMS}\nfiles = ["input.txt"]\nlenders = {names}\n'
+    (root / "task.toml").write_text(task)
     for lender in lenders:
         await lender.programs.allow(root / "work.py")
         await lender.resources.offer(root / "offer.toml")

@@ -35,7 +35,9 @@ def test_shared_files_are_announced_and_failures_give_an_exit_code(tmp_path, too
         return CliRunner().invoke(lepton, ["--dir", str(site.folder(org)), *map(str, words)], input=answer)
 
     def run(split, *options, answer=None):
-        (tmp_path / "task.toml").write_text(f'program = "mine.py"\nfiles = ["rows.csv"]\nsplit = {split}\n')
+        (tmp_path / "task.toml").write_text(
+            f'program = "mine.py"\nfiles = ["rows.csv"]\nlenders = ["bob"]\nsplit = {split}\n'
+        )
         return command("task", "run", tmp_path / "task.toml", *options, answer=answer)
 
     try:
@@ -55,7 +57,7 @@ def test_shared_files_are_announced_and_failures_give_an_exit_code(tmp_path, too
     assert (json.loads(untouched[0]), untouched[1]) == ([], [])
     assert [(one.exit_code, "Share these files?" in one.stdout) for one in (agreed, unasked)] == [(0, True), (0, False)]
     for one in (declined, unasked, partial):
-        assert "any member that takes items (lending to you now: bob)" in one.stderr
+        assert "These files will be shared with bob:" in one.stderr
         assert "rows.csv (7 bytes)" in one.stderr
     assert (partial.exit_code, str(partial.exception)) == (1, "1 of 2 items failed")
     assert (result["value"], result["failed"]) == (0.25, 1)

@@ -52,6 +52,7 @@ def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools
     (tmp_path / "offer.toml").write_text('cpu = 1\nmemory = "2 GB"\n')
     (tmp_path / "task.toml").write_text(
         f'program = "backtest.py"\nfiles = ["market"]\nsplit = {count}\nitem_run_at_most = "2 s"\nattempts = 2\n'
+        'lenders = ["bob"]\n'
     )
 
     def command(*words, org="ada"):

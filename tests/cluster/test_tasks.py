@@ -39,7 +39,8 @@ def test_tasks_survive_a_killed_and_a_paused_runner_and_statistics_move_no_rows(
     offer.write_text(OFFER)
     (tmp_path / "multiply.py").write_text(PROGRAM)
     (tmp_path / "factor.txt").write_text("3")
-    multiply.write_text(f'program = "multiply.py"\nfiles = ["factor.txt"]\nsplit = {ITEMS}\n')
+    lenders = json.dumps([killed, paused, last])
+    multiply.write_text(f'program = "multiply.py"\nfiles = ["factor.txt"]\nlenders = {lenders}\nsplit = {ITEMS}\n')
     files = json.dumps([job.name, f"{owner}/data/train.csv"])
     search.write_text(f'program = "search"\nfiles = {files}\nsplit = 1\nconfig = {{ rounds = 1 }}\n')
     data = [f"{share.org}/patients" for share in shares]

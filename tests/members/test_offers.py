@@ -75,7 +75,7 @@ async def test_forged_offer_runs_nothing_until_it_is_confirmed(tmp_path, monkeyp
 
     monkeypatch.setattr(Worker, "start", observed)
     (tmp_path / "rows.csv").write_text("x\n" + "".join(f"{row}\n" for row in range(40)))
-    (tmp_path / "task.toml").write_text('program = "statistics"\nfiles = ["rows.csv"]\nsplit = 1\n')
+    (tmp_path / "task.toml").write_text('program = "statistics"\nfiles = ["rows.csv"]\nlenders = ["west"]\nsplit = 1\n')
     async with network() as (cluster, north, west):
         use_held_keys(north, cluster["north"])
         # The owner leaves its items to others.

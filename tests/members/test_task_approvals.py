@@ -1,13 +1,18 @@
 """The approval of a remote user's task on data is a permit, and a purge spares what a proposal needs."""
 
 import ast
+import json
 
 import pytest
 
-from node.api import DaemonRefused
+from node.api import DaemonRefused, InvalidArgument
+from node.api.compute.machines import require_machine
 from node.api.tasks import Tasks
 from node.app.daemon.purge import task_files
 from node.base.sandbox import sandbox
+from node.core.permits import Kind, Stop
+from node.edge.rpc.actor import Actor, acting_as
+from node.testing.cluster import Cluster
 from tests.members import test_remote_tasks
 from tests.members.test_remote_tasks import ON_DATA, READ, TASK, WAIT_S, approved_run, site, waiting_id
 from tests.members.test_web_access import signed_in
@@ -59,6 +64,59 @@ async def test_stopping_the_approval_ends_its_running_task(laptop, tmp_path):
         assert (result["state"], result["items"]["done"]) == ("stopped", 0)
 
 
+@pytest.mark.parametrize("ending", ["refuse", pytest.param("stop", marks=pytest.mark.tier("release"))])
+async def test_no_output_leaves_after_the_approval_is_taken_back(laptop, tmp_path, ending):
+    (laptop / "read.py").write_text(
+        "def run(item, data, config):\n    open(config['out'] + '/rows', 'w').write(rows := open(data).read())\n"
+        "    return rows\n"
+    )
+    async with site() as net, net.user("ana", "analyst") as ana:
+        await add_rows(net.cluster, "m1/rows", "name\ncanary\n", tmp_path)
+        id_ = await waiting_id(ana, "data.toml")
+        task = await approved_run(ana, net.local, "data.toml")
+        assert "canary" in json.dumps(await net.ended(ana, task))
+        (approval,) = net.cluster["m1"].up.journal.read().permits(Kind.RUN)
+        # The daemon records this a few blocks later.
+        net.cluster["m1"].up.journal.append(Stop(approval.name, "its task has ended", keeps_results=True))
+        assert "canary" in json.dumps(await ana.tasks.result(task))
+
+        await (net.local.tasks.refuse(id_) if ending == "refuse" else net.local.permits.stop(approval.name.id))
+
+        assert "canary" not in json.dumps([await ana.tasks.result(task), await ana.tasks.get(task)])
+        for call in (ana.tasks.download, ana.tasks.logs):
+            with pytest.raises(InvalidArgument, match="no longer in force"):
+                await call(task)
+        for user in (ana, net.local):
+            with pytest.raises(InvalidArgument, match="each run on this member's data needs approval"):
+                await user.tasks.retry(task)
+
+
+async def test_restore_revives_no_used_approval(laptop, tmp_path):
+    async with Cluster(1, network="memory") as cluster:
+        m1 = cluster["m1"]
+        await add_rows(cluster, "m1/rows", "age\n40\n", tmp_path)
+
+        async def run(member):
+            with acting_as(Actor("ana", "api")):
+                return await member.tasks.run_uploaded(laptop / "data.toml", READ)
+
+        async with m1.connect() as member:
+            with pytest.raises(InvalidArgument, match="has not started"):
+                await run(member)
+            await member.tasks.approve((await member.tasks.submissions())[0]["id"])
+            backup = m1.folder.permits.read_bytes()
+            await run(member)
+
+        await cluster.kill("m1")
+        m1.folder.permits.write_bytes(backup)
+        m1.folder.votes.unlink()
+        await cluster.restart("m1")
+
+        async with m1.connect() as member:
+            with pytest.raises(InvalidArgument, match="has not started"):
+                await run(member)
+
+
 async def test_approver_reads_the_uploads_and_nothing_is_parsed_before(laptop, tmp_path, monkeypatch):
     (laptop / "read.py").write_text("import helper\n" + READ)
     (laptop / "helper.py").write_text("LIMIT = 3\n")
@@ -91,13 +149,12 @@ async def test_purge_spares_the_inputs_of_a_proposal_and_finishes_after_an_inter
     async with site() as net:
         m1, reports = net.cluster["m1"], []
         await net.ended(net.local, first := (await net.local.tasks.run(laptop / "task.toml")).id)
-        require_machine = Tasks._require_machine
 
         async def purge_meanwhile(*arguments):
             reports.append(await net.local._session.client.purge(bytes.fromhex(first)))
             await require_machine(*arguments)
 
-        monkeypatch.setattr(Tasks, "_require_machine", purge_meanwhile)
+        monkeypatch.setattr("node.api.tasks.require_machine", purge_meanwhile)
         (laptop / "task.toml").write_text(TASK + "split = [1]\n")
         assert (await net.ended(net.local, (await net.local.tasks.run(laptop / "task.toml")).id))["value"] == 10
         assert [report["waits_for"] for report in reports] == [["a task that is being proposed"]]

@@ -14,7 +14,6 @@ from node.app.consent.entries.task_approvals import (
     ApprovalTerms,
     ApprovedVersion,
     approval_terms,
-    approvals_in_force,
     new_approval,
     unused_approval,
 )
@@ -26,7 +25,7 @@ from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.policy import may_run
 from node.base.types import Digest
-from node.core.permits import Journal, Permit, Stop
+from node.core.permits import Journal, Kind, Permit, Stop
 from node.edge.rpc import Outcome
 from node.edge.rpc.actor import caller
 from node.edge.rpc.compute_shapes import Submission
@@ -65,10 +64,10 @@ def approve(session: Session, prefix: str) -> Outcome:
 
 
 def refuse(session: Session, prefix: str) -> Outcome:
-    """Drop a submission with its first approval, and stop its approvals that are in force. Blocking."""
+    """Drop a submission with its first approval, and stop its approvals, also those of ended tasks. Blocking."""
     folder = Folder(session.folder)
     submissions, journal = submissions_of(session), journal_of(folder)
-    approvals = list(approvals_in_force(journal.read(), _now_ms()))
+    approvals = journal.read().permits(Kind.RUN)
     tasks = {one["id"]: (one["user"], one["program"]) for one in submissions.waiting()}
     for approval in approvals:
         terms = approval_terms(approval)

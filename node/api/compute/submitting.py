@@ -32,9 +32,11 @@ from node.app.folder.first_approvals import Proposers
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import write_private
 from node.app.tasks.allowlist import Programs
+from node.app.tasks.approved_runs import approvals_behind
 from node.app.tasks.builtin import KINDS
 from node.app.tasks.model_programs import WRAPPED
 from node.app.tasks.policy import may_run
+from node.app.tasks.retries import Rest, rest_of
 from node.app.tasks.submissions import Submissions
 from node.app.tasks.taskfile import ROWS, TaskFile, read_task_file, task_program
 from node.base.messages import Message
@@ -48,13 +50,13 @@ from node.edge.rpc.compute_shapes import Submission
 from node.edge.vault.records import Records
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
-from node.ledger.contracts.tasks import Propose
 from node.ledger.contracts.tasks.types import DATA_MAX, NAME_CHARACTERS_MAX
 
 CONFIG_CHARACTERS_MAX: Final = 10_000
 """An approver reads the `config` of a task on this member's data."""
 TEXTS_BYTES_MAX: Final = 1 << 20
 """The total size of the uploads that an approver gets to read. The smallest come first."""
+_ONE_RUN: Final = "each run on this member's data needs approval, so run the task file again instead"
 
 
 def staged_task(path: Path, source: str, uploads: Sequence[Path]) -> TaskFile:
@@ -90,15 +92,23 @@ async def require_sandbox(session: Session) -> None:
         )
 
 
-async def check_retry(session: Session, rest: Propose) -> bool:
+def rest_to_retry(session: Session, task: Digest) -> Rest:
+    """Like `rest_of`. An approval covers no retry, which would combine the results under a new permit. Blocking."""
+    if approvals_behind(Folder(session.folder), task):
+        raise InvalidArgument(_ONE_RUN)
+    return rest_of(session.folder, task)
+
+
+async def check_retry(session: Session, rest: Rest) -> bool:
     """Whether the retry of these items counts as a remote user's task. Raises `InvalidArgument` if it may not run."""
     folder, is_command = Folder(session.folder), caller().via == "command"
-    if is_command and not Submissions(folder).is_remote(rest.inputs):
+    if is_command and not Submissions(folder).is_remote(rest.terms.inputs):
         return False
     await require_sandbox(session)
-    if not is_command and any(data_owner(source.data) == session.settings.org for source in rest.sources):
-        raise InvalidArgument("each run on this member's data needs approval, so run the task file again instead")
-    if not await run_in_thread(lambda: may_run(Programs(folder), rest.program.hex(), on_data=bool(rest.sources))):
+    if not is_command and any(data_owner(source.data) == session.settings.org for source in rest.terms.sources):
+        raise InvalidArgument(_ONE_RUN)
+    program, on_data = rest.terms.program.hex(), bool(rest.terms.sources)
+    if not await run_in_thread(lambda: may_run(Programs(folder), program, on_data=on_data)):
         raise InvalidArgument("the task's program is not allowed here; run the task file again to ask an approver")
     return True
 
@@ -156,7 +166,7 @@ def _submission(spec: TaskFile, program: WorkProgram, versions: Sequence[Approve
     if len(config) > CONFIG_CHARACTERS_MAX:
         raise InvalidArgument(f"an approver must read `config`, so it can have {CONFIG_CHARACTERS_MAX:,} characters")
     files = {Path(name).name: digest_of(Path(name)) for name in spec.files}
-    terms = spec.model_dump_json(exclude={"files"})
+    terms = spec.model_dump_json(exclude={"files", "lenders"})
     user = caller().name
     return {
         "id": hashlib.sha256(

@@ -33,6 +33,7 @@ class _LocalTask:
     source: str
     files: list[Path]
     data: list[str]
+    lenders: list[str] | None
 
 
 @remote("tasks")
@@ -53,7 +54,7 @@ class RemoteTasks(Tasks):
         task = await run_in_thread(lambda: _read_task(Path(file)))
         org = (await self._session.call("member.status"))["org"]
         sizes = {path: path.stat().st_size for path in task.files}
-        return sharing_of(org, sizes, task.data, await self._session.call("resources.get"))
+        return sharing_of(org, sizes, task.data, task.lenders, await self._session.call("resources.get"))
 
     async def download(self, task: str, out: Path | str | None = None) -> Path:
         id_ = (await self.get(task))["id"]
@@ -83,6 +84,7 @@ def _read_task(path: Path) -> _LocalTask:
     except tomllib.TOMLDecodeError as error:
         raise InvalidArgument(f"{path} is not valid TOML: {error}") from error
     names, data = (_texts(path, field, fields.get(field, [])) for field in ("files", "data"))
+    lenders = _texts(path, "lenders", fields["lenders"]) if "lenders" in fields else None
     try:
         files = [path.parent / name for name in expand(path.parent, names)]
     except ValueError as error:
@@ -91,7 +93,7 @@ def _read_task(path: Path) -> _LocalTask:
         raise InvalidArgument(f"cannot read {missing[0]}: there is no such file on this machine")
     if len(files) > UPLOADS_MAX:
         raise InvalidArgument(f"{path} has {len(files)} files, but a remote task can have at most {UPLOADS_MAX}")
-    return _LocalTask(text, _source(path, str(fields.get("program", ""))), files, data)
+    return _LocalTask(text, _source(path, str(fields.get("program", ""))), files, data, lenders)
 
 
 def _source(path: Path, named: str) -> str:

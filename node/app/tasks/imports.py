@@ -5,7 +5,10 @@ seconds and hundreds of megabytes.
 """
 
 import re
+from pathlib import Path
 from typing import Final
+
+from node.base.sandbox.bundle import read_text
 
 _COMMENT_OR_STRING: Final = re.compile(
     r"""\#[^\n]*+
@@ -25,3 +28,14 @@ def imported_names(source: str) -> set[str]:
             # Without the alias of `NAME as ALIAS`.
             names.update(clause.split()[:1])
     return names
+
+
+def imported_modules(source: str, files: list[Path]) -> dict[str, str]:
+    """The texts of the `files` that the source imports, directly or not. They are reviewed as part of the program."""
+    candidates = {file.stem: file for file in files if file.suffix == ".py"}
+    modules, pending = {}, [source]
+    while pending and candidates:
+        for name in sorted(imported_names(pending.pop()) & candidates.keys()):
+            modules[f"{name}.py"] = read_text(candidates.pop(name))
+            pending.append(modules[f"{name}.py"])
+    return modules

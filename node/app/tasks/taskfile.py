@@ -32,7 +32,7 @@ from node.app.tasks.engines import engine_of
 from node.app.tasks.exemptions import with_exemptions
 from node.app.tasks.file_lists import expand
 from node.app.tasks.generators import generator_warnings
-from node.app.tasks.imports import imported_names
+from node.app.tasks.imports import imported_modules
 from node.app.tasks.model_programs import model_source, wrapper
 from node.app.tasks.new_inputs import NewInputs
 from node.app.tasks.table_findings import require_sound_tables
@@ -44,7 +44,7 @@ from node.base.file_limits import TASK_BYTES_MAX, OversizedError
 from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.base.parquet_folders import suffix_of_pieces
-from node.base.sandbox.bundle import BundleError, pack, read_program, read_text
+from node.base.sandbox.bundle import BundleError, pack, read_program
 from node.base.table_formats import TABLE_KINDS, is_compressed, table_stem
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
@@ -106,7 +106,11 @@ class TaskFile(BaseModel):
     """What `data` is used for. It must match the grants."""
     files: list[str] = []
     """Files that the program reads, relative to the task file: up to 256 MiB each, and 2 GiB for one item. A folder or
-    a pattern, such as `"days/*.csv"`, stands for its files. They are sent to every member that runs an item."""
+    a pattern, such as `"days/*.csv"`, stands for its files. A task with files runs only on your own
+    machines, unless it names `lenders`."""
+    lenders: list[str] | None = None
+    """The only other members that may run items, and so read the task's program, items and `files`. Default: none if
+    the task has `files`, and otherwise any member. A task with `data` runs at the data's owners instead."""
     split: int | list[Any] | str | None = None
     """How to split the task into items: a count, a list, `"files"` for one item per file, or `"rows:10000"` for chunks
     of the table in `files`. Default: the program's own `split`. A task with no items completes immediately."""
@@ -169,6 +173,8 @@ def prepare(
     """
     stored = stored or NewInputs(root)
     task_file = _with_all_files(path, task_file)
+    if task_file.data and task_file.lenders is not None:
+        raise TaskFileError(f"{path}: a task with `data` runs only at the data's owners: omit `lenders`")
     options = _attempt_options(path, task_file, protocol)
     files = [path.parent / name for name in task_file.files]
     for file in files:
@@ -213,7 +219,7 @@ def prepare(
 
 
 def shared_files(path: Path, task_file: TaskFile) -> dict[Path, int]:
-    """The files that the task sends to other members, with their sizes in bytes. Raises `TaskFileError`."""
+    """The files that the task's runners get, with their sizes in bytes. Raises `TaskFileError`."""
     task_file = _with_all_files(path, task_file)
     try:
         return {file: file.stat().st_size for file in (path.parent / name for name in task_file.files)}
@@ -372,7 +378,7 @@ def task_program(root: Path, path: Path, named: str, files: list[Path]) -> WorkP
     if local.suffix == ".py" and local.is_file():
         # With universal newlines, as `program allow` reads it: one file has one digest.
         source = io.TextIOWrapper(io.BytesIO(_content(local)), "utf-8-sig", "replace").read()
-        modules = _imported_modules(source, [file for file in files if file.name != local.name])
+        modules = imported_modules(source, [file for file in files if file.name != local.name])
         return WorkProgram(local.stem, pack(local.name, {**modules, local.name: source}) if modules else source)
     if named and local.is_dir():
         return WorkProgram(local.resolve().name, read_program(local))
@@ -383,17 +389,6 @@ def task_program(root: Path, path: Path, named: str, files: list[Path]) -> WorkP
         f"{path}: there is no program {named!r}: use one of {', '.join(builtin_programs())}, a .py file or "
         "folder next to the task file, or the digest of an allowed program (see lepton program list)"
     )
-
-
-def _imported_modules(source: str, files: list[Path]) -> dict[str, str]:
-    """The texts of the `files` that the source imports, directly or not. They are reviewed as part of the program."""
-    candidates = {file.stem: file for file in files if file.suffix == ".py"}
-    modules, pending = {}, [source]
-    while pending and candidates:
-        for name in sorted(imported_names(pending.pop()) & candidates.keys()):
-            modules[f"{name}.py"] = read_text(candidates.pop(name))
-            pending.append(modules[f"{name}.py"])
-    return modules
 
 
 def _items(

@@ -57,9 +57,10 @@ def run(
 ) -> None:
     """Run a task and collect its results.
 
-    The ledger permanently records the task's name, size, data sets and purpose. While the task runs, all members can
-    fetch its program and items. Its files are sent to the members that run items; the command lists the files first
-    and asks for confirmation, unless you pass --yes.
+    The ledger permanently records the task's name, size, data sets and purpose. A task with files runs only on your
+    machines, unless its file names `lenders` or `data`. Before it sends the files to those members, the command lists
+    them and asks for confirmation, unless you pass --yes. Any member can fetch the program and items of a task that has
+    none of these.
 
     Exits with code 1 if an item or `combine` fails, or if the task is stopped.
 
@@ -69,6 +70,11 @@ def run(
     if sharing.files:
         _print_sharing(sharing)
         require_confirmation(Question(words="Share these files?"), yes=yes, json=json)
+    if sharing.unused_providers:
+        line = f"lenders = {jsonlib.dumps(sharing.unused_providers)}"
+        typer.echo(
+            f"The task has files, so it runs only here. To send them to lenders, add to {file}: {line}", err=True
+        )
     outcome = call_member(context.obj, lambda member: member.tasks.run(file, accept=accept or ()), json=json)
     _report_start(context, outcome, detach=detach, json=json)
 
@@ -367,10 +373,7 @@ async def _details(member: Member, task: str, *, is_remote: bool) -> tuple[Task,
 
 
 def _print_sharing(sharing: Sharing) -> None:
-    members = ", ".join(sharing.members)
-    if sharing.is_open:
-        members = f"any member that takes items (lending to you now: {members or 'nobody'})"
-    typer.echo(f"These files will be shared with {members}:", err=True)
+    typer.echo(f"These files will be shared with {', '.join(sharing.members)}:", err=True)
     for path, size in sharing.files.items():
         typer.echo(sanitize(f"  {path} ({size:,} bytes)", keep_newlines=False), err=True)
     typer.echo("Recipients can read and copy them. To keep rows on your machine, use `data` instead.", err=True)

@@ -1,6 +1,6 @@
 """Decides which failed items run again, and which members should leave them to others."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 
 from node.base.types import Digest, OrgId
@@ -37,12 +37,14 @@ def spans_to_retry(range_id: RangeId, failed: Sequence[int], attempts: int) -> t
     return tuple(Span(first, last - first + 1) for first, last in zip(firsts, lasts, strict=True))
 
 
-def members_to_avoid(ledger: Readable, range_id: RangeId, runner: OrgId, own: Pool, time_ms: int) -> tuple[OrgId, ...]:
+def members_to_avoid(
+    ledger: Readable, range_id: RangeId, runner: OrgId, own: Pool, is_lender: Callable[[OrgId], bool], time_ms: int
+) -> tuple[OrgId, ...]:
     """Those at which the items have failed, as far as that leaves a member to run them."""
     book = view(ledger, tasks.NAME)
     task = tasks.task(book, range_id.task)
     assert task is not None, "a range belongs to a task"
-    able = _able_members(ledger, range_id.task, task, own, time_ms)
+    able = set(filter(is_lender, _able_members(ledger, range_id.task, task, own, time_ms)))
     attempt = tasks.attempt(book, range_id)
     tried = {runner, *(() if attempt is None else attempt.avoided)}
     if able - tried:

@@ -8,7 +8,9 @@ If the first items fail, the owner probes items from across the list, and stops 
 """
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 
 from node.base.types import Digest, OrgId
 from node.core.tasks.attempts import members_to_avoid
@@ -58,6 +60,8 @@ class Owner:
     """A member in its role as a task owner."""
 
     org: OrgId
+    is_lender: Callable[[Digest, OrgId], bool] = lambda _id, _org: True
+    """Whether a member may run items of a task."""
     _collecting: dict[Due, bool] = field(default_factory=dict)
     """The collections in progress, and whether each reruns an item."""
     _verdicts: dict[Due, Verdict] = field(default_factory=dict)
@@ -139,7 +143,8 @@ class Owner:
 
     def _retry(self, ledger: Readable, entry: Due, own: Pool, time_ms: int) -> Submission:
         item_ms, spans = self._retries[entry]
-        avoided = members_to_avoid(ledger, RangeId(entry.task, entry.start), entry.runner, own, time_ms)
+        is_lender = partial(self.is_lender, entry.task)
+        avoided = members_to_avoid(ledger, RangeId(entry.task, entry.start), entry.runner, own, is_lender, time_ms)
         return Submission("retry", Retry(entry.task, entry.start, entry.runner, item_ms, spans, avoided))
 
     def _can_wait(self, book: View, id_: Digest, time_ms: int) -> bool:

@@ -42,3 +42,5 @@ class TaskDependencies:
     """Whether a remote user of this member submitted the task."""
     is_forbidden: Callable[[Task], bool] = lambda _task: False
     """Whether it is such a task, and its program is no longer allowed."""
+    is_lender: Callable[[Digest, OrgId], bool] = lambda _id, _org: True
+    """Whether a member may run items of one of this member's tasks. The ledger assigns them to any member."""

@@ -28,15 +28,15 @@ from node.engine.tasks.capacity import CapacityTracker
 from node.engine.tasks.collector import Collector, Verification
 from node.engine.tasks.dependencies import TaskDependencies
 from node.engine.tasks.documents import DocumentError, read_results
-from node.engine.tasks.errors import CannotRun, NotPermitted, ResultsMissing, internal_error, isolate_errors
+from node.engine.tasks.errors import CannotRun, NotNamed, NotPermitted, ResultsMissing, internal_error, isolate_errors
 from node.engine.tasks.finisher import Finisher
-from node.engine.tasks.inputs import InputStore
+from node.engine.tasks.inputs import NOT_NAMED, InputStore
 from node.engine.tasks.items import attempts
 from node.engine.tasks.journal import has_remains
 from node.engine.tasks.permissions import Permissions
 from node.engine.tasks.plain_copies import PlainCopies
 from node.engine.tasks.requests import Serving
-from node.engine.tasks.runner import PoolSpec, RangeRunner
+from node.engine.tasks.runner import RangeRunner, pool_spec
 from node.engine.tasks.store import TaskStore
 from node.engine.tasks.upgrade import encrypt_plain_files
 from node.ledger.contracts import access, membership, resources, tasks
@@ -87,7 +87,14 @@ class TaskEngine(Capability):
         )
         self._collector = Collector(parts.org, parts.fetcher, self._inputs, self._task_store, self._runner)
         self._finisher = Finisher(
-            parts.org, parts.state, self._task_store, self._inputs, self._runner, self._collector, parts.log
+            parts.org,
+            parts.state,
+            self._task_store,
+            self._inputs,
+            self._runner,
+            self._collector,
+            parts.log,
+            parts.is_lender,
         )
         self._reset()
         self._proposed: set[Digest] = set()
@@ -97,7 +104,8 @@ class TaskEngine(Capability):
 
     def _reset(self) -> None:
         """Clear the in-memory state. `run` is called again after an error and rebuilds it from the ledger."""
-        self._worker, self._owner, self._lender = Worker(self._org), Owner(self._org), Lender(self._org)
+        self._worker, self._lender = Worker(self._org), Lender(self._org)
+        self._owner = Owner(self._org, self._parts.is_lender)
         self._running: dict[RangeId, Pool] = {}
         """The pool of each running range."""
         self._tasks: dict[RangeId, asyncio.Task[None]] = {}
@@ -110,6 +118,8 @@ class TaskEngine(Capability):
         """Tasks that are declined because deciding about them raised an error."""
         self._unloadable: dict[Digest, tuple[str, int]] = {}
         """Tasks that could not be loaded or stored here, with the reason and the time."""
+        self._unnamed: set[Digest] = set()
+        """Tasks whose owners send the inputs only to other members."""
         self._unfit: dict[str, str] = {}
         """The waiting tasks whose items the cluster cannot run, with the reasons."""
 
@@ -167,7 +177,7 @@ class TaskEngine(Capability):
                         group.create_task(self._end(range_id))
                     case Submission():
                         calls.append(effect)
-            names = {_pool_spec(pool).name for pool in available}
+            names = {pool_spec(pool).name for pool in available}
             for unused_pool in {name for name, _ in self._parts.work.processes()} - names:
                 await self._parts.work.vacate(unused_pool)
             await self._submit(calls)
@@ -228,6 +238,7 @@ class TaskEngine(Capability):
             ended = {id_ for id_ in ended if not self._keeps_remains(id_)}
             self._inputs.retain(needed)
             self._broken &= needed
+            self._unnamed &= needed
             self._unloadable = {id_: entry for id_, entry in self._unloadable.items() if id_ in needed}
             for id_ in self._previews.keys() - needed:
                 self._previews.pop(id_).cancel()
@@ -265,8 +276,10 @@ class TaskEngine(Capability):
         is_own = task.owner == self._org
         on_item = partial(self._worker.item_ended, range_id)
         try:
-            result = await self._runner.run(range_id, effect.count, task, _pool_spec(effect.pool), on_item)
+            result = await self._runner.run(range_id, effect.count, task, pool_spec(effect.pool), on_item)
         except CannotRun as error:
+            if isinstance(error, NotNamed):
+                self._unnamed.add(range_id.task)
             self._unloadable[range_id.task] = as_reason(str(error)), self._now_ms()
             self._worker.range_suspended(range_id)
             return
@@ -309,9 +322,12 @@ class TaskEngine(Capability):
             book = view(self._state, tasks.NAME)
             task, price_ms = tasks.task(book, id_), tasks.progress(book, id_).item_ms
             assert task is not None, "a result belongs to a task"
+            if not self._parts.is_lender(id_, effect.due.runner):
+                # It has no inputs, so it has made the result up.
+                await asyncio.to_thread(self._task_store.keep_fault, id_, effect.due.runner, NOT_NAMED)
             record = partial(self._record, effect)
             try:
-                is_recorded = await self._collector.verify(effect, task, price_ms, _pool_spec(own), record)
+                is_recorded = await self._collector.verify(effect, task, price_ms, pool_spec(own), record)
             except NoSpace:
                 self._owner.abort(id_, NO_SPACE)
         if is_recorded:
@@ -343,7 +359,7 @@ class TaskEngine(Capability):
                 if not (await self._inputs.get(id_, task)).stop_if_broken:
                     return
                 for item in effect.items:
-                    (result,) = await self._runner.rerun(id_, task, item, _pool_spec(own))
+                    (result,) = await self._runner.rerun(id_, task, item, pool_spec(own))
                     if result.failure is None:
                         return
             # An item may have succeeded meanwhile, or before a restart.
@@ -371,7 +387,7 @@ class TaskEngine(Capability):
                 await self._cancel_collections(id_)
             while self._is_running(id_) and has_remains(view(self._state, tasks.NAME), id_):
                 await _wait_for(self._changed)
-            await self._finisher.finish(id_, task, _pool_spec(self._own_pool()))
+            await self._finisher.finish(id_, task, pool_spec(self._own_pool()))
 
     async def _cancel_collections(self, id_: Digest) -> None:
         """They are duplicates now, or among the remains. Only a stop ends a dispute, which may reject a runner."""
@@ -401,6 +417,8 @@ class TaskEngine(Capability):
             return unfit
         if not self._permissions.is_untrusted(task):
             return None
+        if id_ in self._unnamed:
+            return NOT_NAMED
         if id_ not in self._broken:
             with isolate_errors(id_):
                 return self._why_declined(group, now_ms, id_, task) or self._why_unloadable(id_, now_ms)
@@ -428,10 +446,14 @@ class TaskEngine(Capability):
         """Fetch a program so that the operator can review and approve it."""
         with isolate_errors(id_), suppress(DocumentError, CorruptSources):
             while True:
-                with suppress(NoSpace):
+                try:
                     await self._inputs.get(id_, task)
-                    return
-                await asyncio.sleep(RELOAD_MS / 1000)
+                except NoSpace:
+                    await asyncio.sleep(RELOAD_MS / 1000)
+                    continue
+                except NotNamed:
+                    self._unnamed.add(id_)
+                return
 
     def _pools(self, now_ms: int) -> list[Pool]:
         return pools(self._state, self._org, self._capacity.total, time_ms=now_ms)
@@ -465,14 +487,6 @@ class TaskEngine(Capability):
 def _is_over(book: View, id_: Digest, now_ms: int) -> bool:
     task = tasks.task(book, id_)
     return task is None or tasks.why_over(task, tasks.progress(book, id_), now_ms) is not None
-
-
-def _pool_spec(pool: Pool) -> PoolSpec:
-    """The pool's name and size for the work engine."""
-    if pool.lease is not None:
-        return PoolSpec(pool.lease.hex(), pool.amount)
-    name = "others" if pool.holder is None else "own"
-    return PoolSpec(name, pool.amount)
 
 
 async def _wait_for(event: asyncio.Event) -> None:

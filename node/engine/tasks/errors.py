@@ -20,6 +20,10 @@ class CannotRun(Exception):
     """This member cannot run another member's program. The message is fit for the ledger."""
 
 
+class NotNamed(CannotRun):
+    """The task's owner sends its inputs only to other members. That never changes."""
+
+
 class ResultsMissing(ExplainedError):
     """The results of the task that a retry continues are not here."""
 

@@ -38,6 +38,7 @@ class Finisher:
     runner: RangeRunner
     collector: Collector
     log: Callable[[str], None]
+    is_lender: Callable[[Digest, OrgId], bool]
 
     async def begin(self, id_: Digest, task: Task) -> Inputs:
         """Return the task's inputs, and record what it continues if it is a retry.
@@ -96,7 +97,7 @@ class Finisher:
         runners = [
             (org, runner)
             for org, runner in tasks.runners(view(self.state, tasks.NAME), id_)
-            if org != self.org and runner.taken > runner.accepted and not runner.refused
+            if org != self.org and runner.taken > runner.accepted and not runner.refused and self.is_lender(id_, org)
         ]
         with isolate_errors(id_):
             await asyncio.to_thread(self._adopt_remains, id_, task)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from node.base.free_space import NoSpace, require_space
 from node.base.types import Digest, OrgId
+from node.core.permits import Refusal
 from node.engine.exchange import Fetcher, File, Search
 from node.engine.tasks.documents import (
     DOCUMENT_BYTES_MAX,
@@ -17,6 +18,7 @@ from node.engine.tasks.documents import (
     Inputs,
     read_inputs,
 )
+from node.engine.tasks.errors import NotNamed
 from node.engine.tasks.own_inputs import DataKeys
 from node.engine.tasks.plain_copies import PlainCopies
 from node.engine.tasks.requests import TaskInput
@@ -26,6 +28,9 @@ from node.ledger.contracts.tasks import Task
 CACHED_MAX = 16
 CACHED_BYTES_MAX = 4 << 20
 """The maximum number and total size of cached documents. The latest one is cached whatever its size."""
+REFUSAL_POLL_S = 0.2
+NOT_NAMED = "It is not among the task's `lenders`."
+"""The reason on the ledger."""
 
 _Key = tuple[Digest, OrgId, Digest]
 """A task's id, owner and document. A forged ledger can show different ones under one id."""
@@ -60,7 +65,7 @@ class InputStore:
         """Store one input at a time, so that each check of the free space sees the earlier ones."""
 
     async def get(self, id_: Digest, task: Task) -> Inputs:
-        """The document of a task. Raises `DocumentError`, `OSError`, `CorruptSources`."""
+        """The document of a task. Raises `DocumentError`, `OSError`, `CorruptSources`, `NotNamed`."""
         inputs, _ = self._documents.get(_key(id_, task)) or await self._read(id_, task)
         # Check on every call: the operator approves the digest on the ledger, not the document.
         if inputs.program.digest != task.terms.program.hex():
@@ -164,11 +169,24 @@ class InputStore:
         if task.owner == self._org:
             return await asyncio.to_thread(self._own_content, id_, task, digest)
         piece = File(TaskInput(id_, digest), digest, bytes_max)
-        await self._fetcher.fetch(Search(piece, lambda: [task.owner]))
+        await self._fetch(Search(piece, lambda: [task.owner]))
         content = await asyncio.to_thread(lambda: piece.content)
         async with self._space_for(task, content):
             await asyncio.to_thread(self._task_store.keep_received, id_, digest.hex(), content)
         return content
+
+    async def _fetch(self, search: Search) -> None:
+        """The fetcher repeats a refused request forever, which would occupy this member's cores."""
+        fetching = asyncio.ensure_future(self._fetcher.fetch(search))
+        try:
+            while not fetching.done():
+                if Refusal.OTHER_RECIPIENT.value in search.fault:
+                    raise NotNamed(NOT_NAMED)
+                await asyncio.wait((fetching,), timeout=REFUSAL_POLL_S)
+            await fetching
+        finally:
+            fetching.cancel()
+            await asyncio.gather(fetching, return_exceptions=True)
 
     def _own_content(self, id_: Digest, task: Task, digest: Digest) -> bytes:
         try:

@@ -17,6 +17,7 @@ from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.base.work import FILES_BYTES_MAX, ItemResult, Resources, WorkEngine, WorkError, WorkRange, without_details
 from node.core.tasks.attempts import spans_of
+from node.core.tasks.pools import Pool
 from node.engine.exchange import CorruptSources
 from node.engine.tasks.documents import (
     DOCUMENT_BYTES_MAX,
@@ -382,6 +383,14 @@ class RangeRunner:
         if (failure := redacted(item.failure, self._org)) != item.failure:
             self._log(f"task {range_.task.hex()[:12]} failed on this member's data. {_see_logs(range_.task)}")
         return Outcome(seconds=item.seconds, failure=failure)
+
+
+def pool_spec(pool: Pool) -> PoolSpec:
+    """The pool's name and size for the work engine."""
+    if pool.lease is not None:
+        return PoolSpec(pool.lease.hex(), pool.amount)
+    name = "others" if pool.holder is None else "own"
+    return PoolSpec(name, pool.amount)
 
 
 async def _flush(journal: ItemJournal) -> None:

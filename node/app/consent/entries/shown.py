@@ -9,6 +9,7 @@ from typing import Final
 
 from node.app.consent.entries.grant_terms import stated_terms
 from node.app.consent.entries.task_approvals import approval_for
+from node.app.consent.entries.task_lenders import ANY_LENDER, NAMED_LENDERS, lenders_of
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, data_owner
 from node.core.permits import Journal, Kind, Name, Permit
@@ -146,10 +147,12 @@ class Shown:
         """One of this member's own. Its terms are the encoded proposal."""
         data = sorted({source.data for source in terms.sources if data_owner(source.data) == self.org})
         owners = filter(None, (data_owner(source.data) for source in terms.sources))
-        recipients = self.journal.recipients(set(owners) - {self.org})
+        lenders = lenders_of(self.journal, terms.inputs)
+        recipients = self.journal.recipients({*owners, *(lenders or ())} - {self.org})
+        options = ANY_LENDER if lenders is None else NAMED_LENDERS
         approval = approval_for(self.journal, terms.inputs)
         requires = () if approval is None else (approval.name,)
-        return Permit(Name.of(Kind.TASK, id_), terms.name, encode(terms), tuple(data), recipients, requires=requires)
+        return Permit(Name.of(Kind.TASK, id_), terms.name, encode(terms), tuple(data), recipients, options, requires)
 
     def omission(self, study: studies.StudyView) -> Permit:
         """Its id differs from the study's, so that either can be stopped alone."""

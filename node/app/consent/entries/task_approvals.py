@@ -4,6 +4,8 @@
 - Before the task is proposed, a slot binds its inputs to the approval. They are salted, so no other task has them.
 - The task's own permit requires the approval, so a stop of either ends the run.
 - A second slot records the first task that opens rows, and the gate refuses any other.
+- A stop also withholds the task's outputs from the server's users, even after its end. See `app.tasks.approved_runs`.
+- A restore stops all approvals, because the journal may lack a use or a stop.
 """
 
 from collections.abc import Iterator
@@ -12,7 +14,7 @@ from typing import Final
 
 from node.base.codec import decode, encode
 from node.base.types import Digest
-from node.core.permits import Journal, Kind, Name, Permit, Release, gate
+from node.core.permits import Journal, Kind, Name, Permit, Release, Stop, gate
 from node.core.permits.slots import ApprovedInputsSlot
 
 VALID_MS: Final = 7 * 86_400_000
@@ -59,6 +61,12 @@ def unused_approval(journal: Journal, submission: str, now_ms: int) -> Permit | 
     """The approval under which this submission may start."""
     approvals = (approval for approval in approvals_in_force(journal, now_ms) if approval.family == submission)
     return next((approval for approval in approvals if not tasks_under(journal, approval.name)), None)
+
+
+def restored_approvals(journal: Journal) -> Iterator[Stop]:
+    """The stops for a journal that comes from a backup. The ledger knows nothing of approvals."""
+    for approval in journal.permits(Kind.RUN):
+        yield Stop(approval.name, "this member was restored, so the approval may have been used or taken back")
 
 
 def tasks_under(journal: Journal, approval: Name) -> list[Permit]:

@@ -8,6 +8,7 @@ from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.grant_terms import own_terms
 from node.app.consent.entries.offers import why_not_offered
 from node.app.consent.entries.task_approvals import approval_for, approval_terms
+from node.app.consent.entries.task_lenders import is_open_to_all
 from node.app.consent.entries.task_slots import task_digest
 from node.app.consent.entries.task_versions import versions_opened
 from node.app.consent.exits.grant_versions import decide_version
@@ -80,16 +81,24 @@ class TaskExits:
         return self.statuses.has_budget(data)
 
     def inputs(self, peer: OrgId, request: TaskInput) -> Refusal | None:
-        """The files of this member's own task. Any member may run one that names no data."""
+        """The document and the files of this member's own task, whatever items the ledger has assigned to the peer."""
         if (task := self._task(request.task)) is None:
             return Refusal.NO_PERMIT
         if self.gate.shown_key(peer) is None:
             return Refusal.OTHER_KEY
-        name, recipients = Name.of(Kind.TASK, request.task), [peer] if task.terms.sources else []
+        name, is_file = Name.of(Kind.TASK, request.task), request.content != task.terms.inputs
+        is_open = not task.terms.sources and self._is_open(name, is_file=is_file)
+        recipients = [] if is_open else [peer]
         # First, so that a forged task cannot test which digests are in the vault.
         if refusal := self.gate.why_not(self.gate.use(name, encode(task.terms), Output.FILE, recipients)):
             return refusal
         return refusal_for(self.attachments.of_task(request.task, task.terms, request.content))
+
+    def is_lender(self, id_: Digest, org: OrgId) -> bool:
+        """Whether a member may run items of this member's own task."""
+        name = Name.of(Kind.TASK, id_)
+        permit = self.gate.journal.read().last(name)
+        return permit is None or org in (self.gate.org, *permit.orgs) or is_open_to_all(permit, is_file=False)
 
     def results(self, peer: OrgId, request: TaskResult | TaskResultFile) -> Refusal | None:
         """What this member has computed for another."""
@@ -99,6 +108,10 @@ class TaskExits:
         if self.gate.shown_key(peer) is None:
             return Refusal.OTHER_KEY
         return self.why_not(request.task, task)
+
+    def _is_open(self, name: Name, *, is_file: bool) -> bool:
+        permit = self.gate.journal.read().last(name)
+        return permit is not None and is_open_to_all(permit, is_file=is_file)
 
     def _use(self, id_: Digest, task: Task, source: Source) -> Use | None:
         """None if the source names no grant that fits it."""

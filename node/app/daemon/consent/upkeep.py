@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import structlog
 
+from node.app.consent.entries.task_approvals import restored_approvals
 from node.app.consent.exits.pauses import ConsentGate
 from node.app.folder import restores
 from node.app.folder.users import Users
@@ -48,9 +49,12 @@ class ConsentUpkeep(Capability):
     def status(self) -> Mapping[str, Any]:
         return {"paused_because": self.gate.why_paused()}
 
-    def void_links(self) -> None:
-        """End all links and tokens if the vote log is lost: a backup has those that were revoked since."""
-        if self.replica.silence is None and (names := self.users.revoke_all()):
+    def void_restored(self) -> None:
+        """End all links, tokens and approvals of tasks if the vote log is lost: a backup has some that ended since."""
+        if self.replica.silence is not None:
+            return
+        self.gate.tasks.gate.journal.reconcile(restored_approvals)
+        if names := self.users.revoke_all():
             advice = "lepton user renew NAME --link, or --token"
             log.warning("dashboard links voided after a restore, and tokens too", users=names, to_reissue=advice)
 
@@ -58,7 +62,7 @@ class ConsentUpkeep(Capability):
         had_log = self.replica.silence is not None
         for poll in count(1):
             if had_log:
-                self.void_links()
+                self.void_restored()
             had_log = self.replica.silence is not None
             self.recheck()
             if poll % POLLS_PER_LINK_CHECK == 0:

@@ -92,6 +92,17 @@ class ApprovedInputsSlot(Slot):
 
 
 @dataclass(frozen=True, slots=True)
+class LendersSlot(Slot):
+    """For the names of the only other members that may get a task's inputs, which it identifies by their SHA-256."""
+
+    KEY = "lenders for inputs {inputs}"
+    DESCRIPTION = "the lenders of the task with the inputs {inputs:.8}"
+    HAS_LEFT = False
+
+    inputs: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class ApprovedRunSlot(Slot):
     """For the one run that an approval covers. Its digest is the task's id."""
 

@@ -29,6 +29,7 @@ SENT = {
 }
 RECORDED = {
     f"approved inputs {HEX_A}": slots.ApprovedInputsSlot(A),
+    f"lenders for inputs {HEX_A}": slots.LendersSlot(A),
     "job abababababababab terms": slots.PinSlot(A),
     "job abababababababab files": slots.FilesSlot(A),
     f"job {HEX_A} key": slots.JobKeySlot(A),
