@@ -89,7 +89,7 @@ async def test_members_continue_with_more_customers(example):
     await asyncio.to_thread(generate, "february", "--customers", "800")
     file, _ = await asyncio.to_thread(draft, example)
     january = {"m1": example / "january/north.csv", "m2": example / "january/west.csv"}
-    # West gains no customers, so its table keeps its shape.
+    # West gains no customers, so its data stays the same.
     february = {**january, "m1": example / "february/north.csv"}
 
     async with Cluster(members=2, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
@@ -107,6 +107,10 @@ async def test_members_continue_with_more_customers(example):
         starts = {org: (await client.models.list(continued.id))[0] for org, client in clients.items()}
         await north.models.export(f"{continued.id}/2", example / "model.pt", accept=OWN_LAYERS)
         log = " ".join(await north.jobs.logs(continued.id))
+        # East has as many customers as west, but they are other persons.
+        await clients["m2"].models.evaluate(continued.id, january["m2"])
+        with pytest.raises(FindingError, match=r"`customer\.weight` on other data"):
+            await clients["m2"].models.evaluate(continued.id, example / "january/east.csv")
 
     assert AFRESH in " ".join(approvals["m1"].notes)
     assert AFRESH not in " ".join(approvals["m2"].notes)

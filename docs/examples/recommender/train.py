@@ -30,7 +30,7 @@ loader = DataLoader(TensorDataset(*train_pairs.T), batch_size=128, shuffle=True)
 torch.manual_seed(0)
 items = nn.Embedding(len(catalogue), DIMENSIONS)
 nn.init.normal_(items.weight, std=0.1)
-# A row's index is the customer's number, so it means the same person in a continued job.
+# A row's index is the customer's number.
 customers = nn.Embedding(max(baskets) + 1, DIMENSIONS)
 nn.init.zeros_(customers.weight)
 model = nn.ModuleDict({"item": items, "customer": customers})

@@ -64,7 +64,8 @@ DECLARED: Final = (
     Declaration(
         "excluded-layers-untrained",
         Outcome.STOPS,
-        "This member has not trained the script's excluded layers, so its score would not be the trained model's. "
+        "This member has not trained the script's excluded layers, or has trained its excluded tables on other data, "
+        "so its score would not be the trained model's. "
         "Evaluate only at members that trained the model.",
     ),
     Declaration(

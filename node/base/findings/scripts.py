@@ -57,7 +57,8 @@ DECLARED: Final = (
     Declaration(
         "excluded-start-afresh",
         Outcome.REPAIRS,
-        "In a continued job, an excluded layer whose shape has changed starts from its initial values.",
+        "In a continued job, an excluded layer starts from its initial values if its shape has changed, or if it is a "
+        "table and the data has changed.",
     ),
     Declaration(
         "kept-modules-of-last-round",

@@ -8,7 +8,7 @@ import gc
 import io
 import os
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, Final, Protocol, runtime_checkable
 
 import torch
@@ -98,8 +98,8 @@ class KeptState:
             )
         return buffer.getvalue()
 
-    def restore(self, content: bytes, rounds: tuple[int, int]) -> None:
-        """Load the result of `save`, which may be that of the job that this one continues."""
+    def restore(self, content: bytes, rounds: tuple[int, int], afresh: Sequence[torch.Tensor] = ()) -> None:
+        """Load the result of `save`, which may be an earlier job's. It omits all that concerns the tensors `afresh`."""
         saved = torch.load(io.BytesIO(content), _own_devices(), weights_only=False)
         if saved["types"] != self._types():
             raise ScriptError(
@@ -121,7 +121,12 @@ class KeptState:
             # A scheduler that starts afresh would decay the restored rate a second time.
             is_rescheduled = is_continuation if has_schedule else any("initial_lr" in group for group in groups)
             rates = [group.get("lr") for group in groups]
+            if isinstance(one, nn.Module):
+                own = one.state_dict(keep_vars=True)
+                state.update({name: value for name, value in own.items() if any(value is each for each in afresh)})
             one.load_state_dict(state)
+            for table in afresh if groups else ():
+                one.state.pop(table, None)
             if groups and is_continuation:
                 _forget_reshaped(one, saved.get("shapes", {}).get(index))
             if groups and is_rescheduled:

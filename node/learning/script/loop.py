@@ -118,6 +118,7 @@ def rounds(
         end_rounds()
         return
     session = Session(tensors, validator, strays, kept, private)
+    local_tables = session.local_tables()
     facts: dict[str, Any] = {
         **counts,
         "evaluates": evaluate is not None,
@@ -127,6 +128,8 @@ def rounds(
         "is_private": private is not None,
         "tables": embedding_tables(model, tensors.parameters()),
         "bare_parameters": bare_parameters(model, tensors.parameters()),
+        "local_tables": local_tables.embeddings(),
+        "local_bare": local_tables.bare(),
     }
     if is_evaluation():
         facts["untrained"] = untrained_modules(model, evaluate, strays.declared, kept.modules)

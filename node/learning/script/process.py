@@ -45,12 +45,19 @@ class Introduction:
     """The names of the averaged embedding layers' tables that the job must declare."""
     bare_parameters: Sequence[str] = ()
     """The averaged parameters that are such tables too if the script looks up their rows."""
+    local_tables: Sequence[str] = ()
+    local_bare: Sequence[str] = ()
+    """Like those two, for the tensors that stay at the member."""
     untrained: Sequence[str] = ()
     """In an evaluation, the modules that `evaluate` uses, but that the model file lacks."""
 
     def all_tables(self, sources: Mapping[str, str]) -> list[str]:
         """The tables that the job must declare. `sources` has the script's files by name."""
         return [*self.tables, *indexed_tables(self.bare_parameters, sources)]
+
+    def all_local_tables(self, sources: Mapping[str, str]) -> list[str]:
+        """The tables that stay at the member."""
+        return [*self.local_tables, *indexed_tables(self.local_bare, sources)]
 
 
 class Child(Protocol):

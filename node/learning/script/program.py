@@ -32,6 +32,7 @@ from node.learning.script.layout import (
     Layout,
     uncompiled,
 )
+from node.learning.script.local_tables import digest_of_data, trained_on
 from node.learning.script.private_jobs import require_same_privacy, round_terms
 from node.learning.script.process import Introduction, ScriptProcess, link_files, metrics_in
 from node.learning.script.ranks import NoProcessGroup, ScriptRanks
@@ -84,6 +85,10 @@ class Site:
     """Whether the job has `[privacy]`."""
     untrained: tuple[str, ...] = ()
     """See `Introduction`."""
+    tables: tuple[str, ...] = ()
+    """The embedding tables that stay at this member."""
+    data: str = ""
+    """The digest of the data, if there are any."""
     links: Mapping[str, str] = field(default_factory=dict)
     """The files in its working directory."""
     launch: Launch | None = None
@@ -104,6 +109,17 @@ class Site:
     idle_rounds: int | None = 0
     """The rounds that have changed no parameter since the data was loaded. None once one has."""
     sums: SiteSums = field(default_factory=SiteSums)
+
+    def foreign_tables(self) -> tuple[str, ...]:
+        """Those that were trained on other data, and must start afresh."""
+        if not self.tables or not self.local:
+            return ()
+        if self.data and (data := trained_on(self.local)):
+            is_foreign = data != self.data
+        else:
+            # Without both digests, only this job's own tensors are known to fit.
+            is_foreign = self.first_round > 1 and (self.model_round or 0) < self.first_round
+        return self.tables if is_foreign else ()
 
 
 site: Final = Site()
@@ -164,7 +180,9 @@ class ScriptProgram:
         site.end_with = facts.end_with
         site.keeps_modules = facts.keeps_modules
         site.untrained = tuple(facts.untrained)
-        site.notes = (*self._table_findings(facts, config), *self._reshaped_notes())
+        site.tables = tuple(facts.all_local_tables(self._sources()))
+        site.data = digest_of_data(path) if site.tables else ""
+        site.notes = (*self._table_findings(facts, config), *self._afresh_notes())
         site.class_difference = self._class_difference()
         site.sums.check_buffers(self._process(), self._layout, config)
         site.sums.check_parameters(self._process())
@@ -317,8 +335,10 @@ class ScriptProgram:
         """The review shows only the tables that the proposer has declared."""
         if facts.is_private or EVALUATION_VARIABLE in os.environ:
             return []
-        sources = {str(file): file.read_text(errors="replace") for file in self._folder.rglob("*.py") if file.is_file()}
-        return undeclared_tables(facts.all_tables(sources), config, SCRIPT_REMEDY)
+        return undeclared_tables(facts.all_tables(self._sources()), config, SCRIPT_REMEDY)
+
+    def _sources(self) -> dict[str, str]:
+        return {str(file): file.read_text(errors="replace") for file in self._folder.rglob("*.py") if file.is_file()}
 
     def _class_difference(self) -> str:
         file = self._folder.with_name(CLASSES_FILE)
@@ -327,16 +347,24 @@ class ScriptProgram:
         _, (own,) = self._process().call({"do": "classes"})
         return class_difference(decode_classes(own), decode_classes(file.read_bytes()))
 
-    def _reshaped_notes(self) -> list[str]:
+    def _afresh_notes(self) -> list[str]:
         if not site.local or site.first_round == 1:
             return []
+        foreign = site.foreign_tables()
         reply, _ = self._process().call({"do": "reshaped"}, [site.local])
-        if not reply["names"]:
-            return []
-        template = "{tensors} will start afresh at this member, because its shape differs from that in the earlier job"
-        note = Message.finding("excluded-start-afresh", template, tensors=format_names(reply["names"]))
-        print(f"lepton: {note}")
-        return [note]
+        causes = {
+            "it was trained on other data, in which its rows may be other persons": list(foreign),
+            "its shape differs from that in the earlier job": [name for name in reply["names"] if name not in foreign],
+        }
+        template = "{tensors} will start afresh at this member, because {cause}"
+        notes: list[str] = []
+        for cause, names in causes.items():
+            if names:
+                notes.append(
+                    Message.finding("excluded-start-afresh", template, tensors=format_names(names), cause=cause)
+                )
+                print(f"lepton: {notes[-1]}")
+        return notes
 
     def _call(self, request: Config, model: StandIn | None) -> tuple[dict[str, Any], list[bytes]]:
         return _with_fallback(partial(self._call_once, request, model))
@@ -345,11 +373,12 @@ class ScriptProgram:
         if model is not None:
             site.state = model.state_dict()
         facts = {"secret_seeds": is_seeded_secretly(), "is_private": site.is_private, "first_round": site.first_round}
+        tables = {"data": site.data, "afresh": list(site.foreign_tables())}
         process = self._process()
         if site.kept and not site.is_restored:
-            process.call({"do": "restore", "first_round": site.first_round}, [site.kept])
+            process.call({"do": "restore", "first_round": site.first_round, **tables}, [site.kept])
         site.is_restored = True
-        return self._send(process, {**request, **facts}, site.local)
+        return self._send(process, {**request, **facts, **tables}, site.local)
 
     def _send(
         self, process: ScriptProcess | ScriptRanks, request: Config, local: bytes

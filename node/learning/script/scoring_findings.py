@@ -16,6 +16,12 @@ def scoring_findings(source: str) -> Iterator[str]:
     yield from class_findings(site.class_difference)
     if not site.local:
         yield from untrained_layers_findings(layout.excluded)
+    if foreign := site.foreign_tables():
+        template = (
+            "this member has trained {names} on other data. Its rows may be other persons here, so it is untrained, "
+            "and the score would not be the trained model's. Evaluate on the data that the job has used"
+        )
+        yield Message.finding("excluded-layers-untrained", template, names=format_names(foreign))
     if site.keeps_modules and not site.kept:
         template = (
             "the modules in the script's `keep` are untrained here. If `evaluate` uses them, the score would not be "

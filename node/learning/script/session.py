@@ -18,6 +18,7 @@ from node.learning.script.batchnorm import measured_progress
 from node.learning.script.carried_classes import carried_classes
 from node.learning.script.environment import ScriptError, log_finding, total_rounds
 from node.learning.script.kept import MODULES_OF_LAST_ROUND, KeptState
+from node.learning.script.local_tables import LocalTables
 from node.learning.script.private_loop import PrivateLoop, never_failing
 from node.learning.script.reseeding import watching_seeds
 from node.learning.script.returns import ReturnWatcher, shift
@@ -131,7 +132,8 @@ class Session:
                 case "reshaped":
                     reply({"kind": "done", "names": self._tensors.reshaped(parts[0])}, [])
                 case "restore":
-                    self._kept.restore(parts[0], (request["first_round"], total_rounds(0)))
+                    afresh = self.local_tables().tensors(request["afresh"]) if request.get("afresh") else []
+                    self._kept.restore(parts[0], (request["first_round"], total_rounds(0)), afresh)
                     self._is_restored = True
                     _log("restored the state of what `keep` lists")
                     reply({"kind": "done"}, [])
@@ -174,6 +176,10 @@ class Session:
                     return
             parts.clear()
 
+    def local_tables(self) -> LocalTables:
+        """The tensors that stay at this member, among which its tables are."""
+        return LocalTables(self._tensors.model, self._tensors.excluded(), self._kept.modules)
+
     @contextmanager
     def _watching(self, request: Mapping[str, Any]) -> Iterator[Mapping[str, float]]:
         """Measure a round. On exit, the result has the progress of the BatchNorm layers."""
@@ -199,7 +205,8 @@ class Session:
         self._shards = list(self._arrived.values())
         self._arrived.clear()
         if digests != self._loaded or self._measurement is None:
-            self._tensors.load(*state, may_reshape=request.get("first_round", 1) > 1)
+            is_continued = request.get("first_round", 1) > 1
+            self._tensors.load(*state, may_reshape=is_continued, afresh=request.get("afresh", ()))
             measure = never_failing(self._validator.measure) if request.get("is_private") else self._validator.measure
             self._measurement = measure(request["secret_seeds"], request.get("model_round"), title)
             self._loaded = digests
@@ -247,7 +254,7 @@ class Session:
         }
         if self._shards:
             fields["shards"] = len(self._shards)
-        self._channel.reply(fields, [trained, self._tensors.local(), kept])
+        self._channel.reply(fields, [trained, self._tensors.local(request.get("data", "")), kept])
 
     def _check_accountant(self) -> None:
         if (finding := self._kept.accountant_finding()) is not None:

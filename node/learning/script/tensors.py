@@ -20,6 +20,7 @@ from node.learning.program.modes import merged_in_forward
 from node.learning.script.environment import ScriptError
 from node.learning.script.isolation import kept_modes
 from node.learning.script.layout import Layout, uncompiled
+from node.learning.script.local_tables import DATA_KEY
 from node.learning.script.peft_adapter import Adapter
 from node.learning.script.plan import Plan, calls
 from node.learning.script.shards import rows_of
@@ -117,6 +118,11 @@ class ModelTensors:
         adapter = Adapter.of(self.model, self._named())
         return b"" if adapter is None else adapter.encode().encode()
 
+    def excluded(self) -> Tensors:
+        """The tensors that the script keeps out of the average."""
+        tensors = self._named()
+        return {name: tensors[name] for name in self._excluded}
+
     def reshaped(self, local: bytes) -> list[str]:
         """The excluded tensors whose shape differs from that in `local`."""
         return self._reshaped(safetensors.torch.load(local))
@@ -125,16 +131,16 @@ class ModelTensors:
         tensors = self._named()
         return [name for name in self._excluded if name in own and own[name].shape != tensors[name].shape]
 
-    def load(self, averaged: bytes, local: bytes, *, may_reshape: bool = False) -> None:
+    def load(self, averaged: bytes, local: bytes, *, may_reshape: bool = False, afresh: Sequence[str] = ()) -> None:
         """Copy the global state and this member's own into the model, in place.
 
-        With `may_reshape`, an excluded tensor whose shape has changed keeps the script's values.
+        The tensors in `afresh` keep the script's values. With `may_reshape`, so does an excluded one of another shape.
         """
         base = view_tensors(averaged)
         tensors = self._named()
         own = safetensors.torch.load(local) if local else {}
         own = {name: own[name] for name in (*self._excluded, *self._unaveraged) if name in own}
-        own = {name: value for name, value in own.items() if name not in self._from_sums}
+        own = {name: value for name, value in own.items() if name not in self._from_sums and name not in afresh}
         if (reshaped := self._reshaped(own)) and not may_reshape:
             raise ScriptError(
                 f"The shape of {format_names(reshaped)} has changed since this member trained this model. Use the data "
@@ -210,10 +216,13 @@ class ModelTensors:
         layers = {f"{name}.running_mean".lstrip("."): layer for name, layer in self.model.named_modules()}
         return {name: layer for name, layer in layers.items() if isinstance(layer, _BatchNorm) and name in self._shapes}
 
-    def local(self) -> bytes:
-        """Return the tensors that stay at this member, in safetensors format. Empty if there are none."""
-        tensors, names = self._named(), (*self._excluded, *self._unaveraged)
-        return safetensors.torch.save({name: _dense(tensors[name]) for name in names}) if names else b""
+    def local(self, data: str = "") -> bytes:
+        """Return the tensors that stay at this member as safetensors, with the digest of their `data`. May be empty."""
+        tensors = self._named()
+        local = {name: _dense(tensors[name]) for name in (*self._excluded, *self._unaveraged)}
+        if data:
+            return safetensors.torch.save(local, {DATA_KEY: data})
+        return safetensors.torch.save(local) if local else b""
 
     def state_dict(self, *, with_excluded: bool) -> bytes:
         """Return the model's own state dict, in safetensors format."""
