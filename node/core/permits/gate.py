@@ -70,7 +70,10 @@ class Refusal(enum.Enum):
     DATA_RETIRED = "that version of the data is no longer in use; its owner may have a later one"
     DATA_PAUSED = "the owner has paused the use of the data; try again later"
     DATA_FORBIDDEN = "the data set is derived from one that has a privacy budget, or that otherwise rules out this use"
-    DATA_ENDED = "the grant under which this member fetched the data was revoked or cancelled, or has lapsed"
+    DATA_ENDED = (
+        "the grant under which this member fetched the data was revoked or cancelled, or has lapsed, or its owner has "
+        "retired that version"
+    )
 
 
 _LINKING: Final = (Kind.LINKAGE, Kind.REPEAT)

@@ -9,8 +9,9 @@ from contextlib import suppress
 from typing import Final
 
 from node.base.ports import StateReader
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.core.permits import Refusal
+from node.core.transfer import ChunkSource
 from node.edge.vault import Vault, Version
 from node.engine.exchange import Fetcher
 from node.engine.transfer.failures import isolate_errors
@@ -19,12 +20,16 @@ from node.engine.transfer.requests import DigestsRequest, Fetching
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 
-INTERVAL_S: Final = 300.0
+INTERVAL_S: Final = 60.0
 """An opt-out that spares the latest version changes nothing on the ledger."""
+LINKS_POLL_S: Final = 1.0
 
 
 class RetirementWatch:
-    """Asks about all versions in each interval, and about a data set's as soon as it gets a new version."""
+    """Asks in each interval, when a data set gets a new version, and when an owner comes within reach.
+
+    The last covers a restart of either member, during which the owner may have retired a version.
+    """
 
     def __init__(self, state: StateReader, fetcher: Fetcher, vault: Callable[[], Vault]) -> None:
         self._state = state
@@ -33,6 +38,10 @@ class RetirementWatch:
         self._newest: dict[Digest, int] = {}
         """By the fingerprint of a fetched version, its data set's newest number when the owner was last asked."""
         self._registered = asyncio.Event()
+        self._owners: list[OrgId] = []
+        """Those of the fetched versions."""
+        self._sources: set[ChunkSource] = set()
+        """The ways to reach them, as last seen."""
 
     def on_registration(self) -> None:
         """Call it if a block may have added a version."""
@@ -41,15 +50,18 @@ class RetirementWatch:
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(INTERVAL_S):
-                    await self._follow_registrations()
             with isolate_errors("asking which fetched versions are retired"):
                 await self.ask(everything=True)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(INTERVAL_S):
+                    await self._follow_changes()
 
     async def ask(self, *, everything: bool) -> None:
         """Raises `OSError`."""
         versions, _ = await asyncio.to_thread(self._vault().look)
+        self._owners = sorted({version.owner for version in versions if version.received is not None})
+        if everything:
+            self._sources = set(self._fetcher.sources(self._owners))
         for version in versions:
             if version.received is None:
                 continue
@@ -59,12 +71,17 @@ class RetirementWatch:
                 await self._ask_owner(version, version.received.fetch)
                 self._newest[version.root] = number
 
-    async def _follow_registrations(self) -> None:
-        while True:
-            await self._registered.wait()
-            self._registered.clear()
-            with isolate_errors("asking which fetched versions are retired"):
-                await self.ask(everything=False)
+    async def _follow_changes(self) -> None:
+        """Returns once there is a new way to reach an owner."""
+        while (sources := set(self._fetcher.sources(self._owners))) <= self._sources:
+            self._sources = sources
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LINKS_POLL_S if self._owners else None):
+                    await self._registered.wait()
+            if self._registered.is_set():
+                self._registered.clear()
+                with isolate_errors("asking which fetched versions are retired"):
+                    await self.ask(everything=False)
 
     async def _ask_owner(self, version: Version, fetch: Digest) -> None:
         records = self._vault().received(version.owner)

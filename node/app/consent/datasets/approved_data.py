@@ -135,7 +135,7 @@ class ApprovedRows:
 
     def deleted(self) -> list[Digest]:
         """The jobs, studies and task items whose decrypted data is still open, although it was deleted or retired."""
-        return [id_ for id_, opened in tuple(self._open.items()) if self._is_gone(opened)]
+        return [id_ for id_, opened in tuple(self._open.items()) if self._is_gone(opened) or self._has_ended(id_)]
 
     async def path(self, job: Digest) -> Path:
         shown = training.job(view(self._state, training.CONTRACT), job)
@@ -235,6 +235,10 @@ class ApprovedRows:
 
     def _is_gone(self, opened: _DecryptedFile) -> bool:
         return not opened.record.exists() or retiring_data_set(self._folder, opened.root) is not None
+
+    def _has_ended(self, id_: Digest) -> bool:
+        """Another member's opt-out comes without a block, at which a running job would notice it."""
+        return any(self.status(kind, id_).condition is Condition.ENDED for kind in (Kind.JOB, Kind.STUDY))
 
     async def _open_rows(
         self, shown: JobView | studies.StudyView, output: Output, advice: str = ""

@@ -5,6 +5,7 @@ Nothing here needs a key. Functions that take a folder block, and raise `OSError
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.folder.settings import Folder
@@ -77,13 +78,15 @@ def end_of(state: Readable, grant: Digest, time_ms: int) -> Refusal | None:
     return access.grant_refusal(state, grant, time_ms=time_ms)
 
 
+def is_retired_by_owner(folder: Folder, org: OrgId, data: str, root: Digest) -> bool:
+    """Whether the owner of a fetched version has said that an opt-out has retired it."""
+    owner, _, name = data.partition("/")
+    return records_of(folder, org, owner).is_retired_by_owner(name, root)
+
+
 def leftovers(folder: Folder, org: OrgId, state: Readable, time_ms: int) -> Iterator[Leftover]:
     """What this member should delete, with the derived versions first."""
-
-    def is_retired(data: str, root: Digest) -> bool:
-        owner, _, name = data.partition("/")
-        return records_of(folder, org, owner).is_retired_by_owner(name, root)
-
+    is_retired = partial(is_retired_by_owner, folder, org)
     lineage = lineage_of(folder)
     for data in lineage.derived():
         ended = {each.grant for each in lineage.origins(data) if each.grant and end_of(state, each.grant, time_ms)}

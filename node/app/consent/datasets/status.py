@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from node.app.consent.datasets.fetched import end_of, holding_grants
+from node.app.consent.datasets.fetched import end_of, holding_grants, is_retired_by_owner
 from node.app.consent.datasets.lineage import lineage_of, retiring_data_set
 from node.app.consent.entries.shown import ADOPTED
 from node.app.consent.lifecycle.pending import PendingState
@@ -210,6 +210,8 @@ class Statuses:
             ancestors = (*own, *lineage.fetched_at(data, version.copy_of or version.root))
         if reason := next(self._ended_sources(data, ancestors), None):
             return DataStatus(Condition.ENDED, reason)
+        if version is not None and not (status := self._of_fetched_sources(data, ancestors)).is_usable:
+            return status
         if reason := next(self._objections(data, ancestors, action, purpose), None):
             return DataStatus(Condition.FORBIDDEN, reason)
         return USABLE
@@ -239,6 +241,8 @@ class Statuses:
                 yield self._of_version_alone(data, version.root, action, purpose)
             elif not (status := self._of_version_alone(data, None, action, purpose)).is_usable:
                 # Removing a version does not forbid its copies, but its sources still can.
+                yield status
+            elif not (status := self._of_fetched_sources(data, lineage.fetched_at(data, version.root))).is_usable:
                 yield status
 
     def _bypasses_budget(self, data: str, charged: Collection[str]) -> bool:
@@ -275,6 +279,8 @@ class Statuses:
         ends = {id_: self._why_ended(data, id_) for id_ in holding_grants(self.state, self.org, version)}
         if all(ends.values()):
             return DataStatus(Condition.ENDED, next(iter(ends.values())))
+        if reason := self._why_retired(data, version.root):
+            return DataStatus(Condition.ENDED, reason)
         if action is Action.ANALYZE:
             # An approval names its own grant, whose terms `why_not_used` checks before each round.
             action = Action.KEEP
@@ -287,6 +293,22 @@ class Statuses:
             number=version.number,
         )
         return DataStatus(Condition.FORBIDDEN, f"the grant for {data} does not cover this: {limits[0]} " + advice)
+
+    def _of_fetched_sources(self, data: str, ancestors: tuple[Ancestor, ...]) -> DataStatus:
+        """An owner retires single versions, so these must be the ancestors of one version."""
+        for ancestor in ancestors:
+            if ancestor.grant is not None and (reason := self._why_retired(ancestor.data, ancestor.root)):
+                return DataStatus(Condition.ENDED, f"{data} is derived from {ancestor.data}, and " + reason)
+        return USABLE
+
+    def _why_retired(self, data: str, root: Digest) -> str:
+        if not is_retired_by_owner(self.folder, self.org, data, root):
+            return ""
+        return Message.of(
+            "the owner of {data} has retired that version after an opt-out. To go on, run {lepton data fetch} {data} "
+            "and rebuild its joins. To delete the retired rows, run: {lepton data remove} {data} --ended",
+            data=data,
+        )
 
     def _ended_sources(self, data: str, ancestors: tuple[Ancestor, ...]) -> Iterator[str]:
         for ancestor in ancestors:
