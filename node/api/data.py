@@ -360,8 +360,8 @@ class Data:
             name: One of this member's data sets.
             column: The column that identifies persons.
             ids: The ids, or the path of a file that has one on each line, or of a table that has the column.
-            also: More of this member's data sets, in which the same ids mean the same persons. Others that have the
-                ids are only named, in notices and in the result's `elsewhere`.
+            also: More of this member's data sets that have the same persons. Copies, derived data sets and the other
+                sources of joins are covered anyway. Others that have the ids are paused: see the result's `elsewhere`.
         """
         # Imported lazily: loads pyarrow.
         from node.api.exclusions.exclusion import exclude
@@ -407,14 +407,22 @@ class Data:
         )
         return Extracted(selected.number, tuple(files))
 
+    @takes_accept
     async def remove(
-        self, name: str, *, version: int | None = None, with_derived: bool = False, ended: bool = False
+        self,
+        name: str,
+        *,
+        version: int | None = None,
+        with_derived: bool = False,
+        ended: bool = False,
+        accept: Sequence[str] = (),
     ) -> Removed:
         """Delete a version and its key from the vault, which ends every job, query and task on it at this member.
 
-        Its ledger entry, its other versions, its grants and other members' replicas remain. So do the versions that
-        joins and linkages made from it, unless `with_derived` is set. Notices name what remains. If the data set is
-        already removed, `with_derived` deletes its descendants, and the result is that of the first.
+        Its ledger entry, its other versions, its grants and other members' replicas remain. If versions were derived
+        from it, it raises `FindingError` until you choose: `with_derived` deletes them too, and accepting
+        `removal-keeps-derived` keeps them. If the data set is already removed, `with_derived` deletes its descendants,
+        and the result is that of the first.
 
         `ended` deletes all versions of another member's data set that it has retired or whose grant has ended, and
         those derived from them.

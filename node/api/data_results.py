@@ -147,9 +147,9 @@ class Excluded:
     is_pending: bool
     """Whether the version has yet to be registered. Repeat the call for that."""
     also: dict[str, "Excluded"] = field(default_factory=dict)
-    """The result for each data set in `also`, and for each that is derived from a covered one."""
+    """The result for each other data set that is covered: by `also`, as a copy, or through a derivation."""
     elsewhere: tuple[str, ...] = ()
-    """The data sets that were not covered, but have some of the ids in that column or in one joined to it."""
+    """The other data sets that may have the persons. They are paused until you exclude them there, or resume."""
     replaced: dict[int, int] = field(default_factory=dict)
     """For each earlier version that had the persons, the number of its replacement."""
 

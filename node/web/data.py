@@ -41,6 +41,7 @@ async def data(member: Member, request: Request) -> PageData:
             "own": [data_set for data_set in sets if data_set["owner"] == org],
             "others": [data_set for data_set in sets if data_set["owner"] != org],
             "stored": await _stored(request, org),
+            "paused": list(status.get("paused_data", ())) if may(request, "data.resume") else [],
             "grants": [grant for data_set in sets for grant in data_set["grants"]],
             "uses": await _uses(member, request),
             "traced": await _traced(request, org),

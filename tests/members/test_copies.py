@@ -49,7 +49,7 @@ async def test_copies_of_a_stopped_join_stay_refused_after_erasure(tmp_path):
         await member.data.add(export, "twin", label="twin", purpose="tests")
         await add_rows(cluster, "m1/persons", WITH_CARDS, tmp_path)
 
-        await member.data.exclude("persons", column="card", ids=["c3"])
+        await member.data.exclude("persons", column="card", ids=["c3"], also=["visits"])
         await member.data.erase("persons")
 
         assert any(note.startswith("twin has a copy") for note in notes)
@@ -109,7 +109,12 @@ async def test_exclusion_follows_the_columns_of_the_latest_join(tmp_path):
 
         excluded = await member.data.exclude("persons", column="id", ids=["p3"])
 
-        assert {name: each.rows for name, each in excluded.also.items()} == {"cohort": 1, "deep": 1}
+        assert {name: each.rows for name, each in excluded.also.items()} == {
+            "visits": 1,
+            "labs": 1,
+            "cohort": 1,
+            "deep": 1,
+        }
         await assert_refused(cluster, export)
 
 
@@ -162,18 +167,16 @@ async def test_every_command_names_copies_and_sent_files(tmp_path):
         with pytest.raises(ExplainedError, match="copy of persons, which has a privacy budget"):
             await member.data.join("twin", "visits", on="id=pid", name="bypass")
         notes.clear()
-        await member.data.exclude("persons", column="id", ids=["p3"])
-        said["exclude"] = list(notes)
+        excluded = await member.data.exclude("persons", column="id", ids=["p3"])
+        said["exclude"] = [*notes, *excluded.also]
         erased = await member.data.erase("persons")
-        said["erase"] = [*erased.kept, *erased.unreachable]
+        said["erase"] = [*erased.kept, *erased.unreachable, *(each.name for each in erased.removed)]
         notes.clear()
         await member.data.remove("persons", with_derived=True)
         said["remove"] = notes
 
         expected = ("twin", "cohort", imported, task.hex()[:12], job.hex()[:12])
         assert [(verb, text) for verb in said for text in expected if text not in " ".join(said[verb])] == []
-        await member.data.exclude("twin", column="id", ids=["p3"])
-        await member.data.exclude(imported, column="id", ids=["p3"])
         # The task has read the file, so its results stay while it runs.
         await member.tasks.stop(task.hex())
         assert (await command(cluster, "purge", task.hex(), "--yes")).exit_code == 0
@@ -235,8 +238,8 @@ async def test_erase_names_the_versions_that_a_restore_brings_back(tmp_path):
             after = await member.data.erase()
 
         assert before.removed == ()
-        assert ["Repeat lepton data exclude" in note for note in before.kept] == [True, True]
-        assert ({each.name for each in after.removed}, after.kept) == ({"persons", "cohort"}, ())
+        assert ["Repeat lepton data exclude" in note for note in before.kept] == [True, True, True]
+        assert ({each.name for each in after.removed}, after.kept) == ({"persons", "visits", "cohort"}, ())
 
 
 @pytest.mark.tier("release")
@@ -261,18 +264,15 @@ async def test_added_export_is_named_when_added_and_when_its_original_is_removed
 
 @pytest.mark.tier("release")
 async def test_erase_names_an_edited_copy_until_its_persons_are_excluded(tmp_path):
-    notes = []
-    async with Cluster(1, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:
+    async with Cluster(1, network="memory") as cluster, owner(cluster["m1"]) as member:
         await add_rows(cluster, "m1/persons", PERSONS, tmp_path)
         await add_rows(cluster, "m1/edited", WITH_CARDS, tmp_path)
-        advice = ("lepton data exclude edited --column id --ids FILE",)
 
-        for name, expected in (("persons", [advice]), ("edited", [])):
+        for name, expected in (("persons", ["edited"]), ("edited", [])):
             await member.data.exclude(name, column="id", ids=["p3"])
-            notes.clear()
-            await member.data.erase("persons")
+            erased = await member.data.erase("persons")
 
-            assert fields(notes, "ids-elsewhere", "also") == expected
+            assert [note.partition(" is paused")[0] for note in erased.kept] == expected
 
 
 async def test_stop_names_sources_and_can_include_copies(tmp_path):

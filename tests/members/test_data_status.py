@@ -290,7 +290,7 @@ async def test_join_from_a_replica_is_unusable_if_the_backup_lacks_its_sources(t
 async def test_exclusion_from_a_removed_source_names_its_descendants(tmp_path):
     async with Cluster(1, network="memory") as cluster, owner(cluster["m1"]) as member:
         await join_cohort(cluster, member, tmp_path)
-        await member.data.remove("persons", version=1)
+        await member.data.remove("persons", version=1, accept=["removal-keeps-derived"])
 
         with pytest.raises(ExplainedError, match="Its rows are still in cohort"):
             await member.data.exclude("persons", column="id", ids=[3])
@@ -301,7 +301,7 @@ async def test_paused_join_gets_no_replacement_after_it_is_derived_again(tmp_pat
         await join_cohort(cluster, member, tmp_path)
         await add_rows(cluster, "m1/persons", "id,card\n5,a\n6,b\n7,c\n", tmp_path)
         # The first join lacks this column, so it stops with the person in it.
-        await member.data.exclude("persons", column="card", ids=["a"])
+        await member.data.exclude("persons", column="card", ids=["a"], also=["visits"])
         await member.data.join("persons", "visits", on=ON, name="cohort", purpose="tests")
         await member.data.exclude("persons", column="id", ids=[6])
 

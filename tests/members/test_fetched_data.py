@@ -101,7 +101,7 @@ async def test_train_allows_summaries_until_revocation_and_deletion_is_reported(
                 await use()
         with pytest.raises(DaemonRefused, match="no valid permission"):
             await member.sharing.fetch(DATA)
-        await member.data.remove(DATA)
+        await member.data.remove(DATA, accept=["removal-keeps-derived"])
         state = m1.up.store.state
         assert holds_rows(m1.folder, state, access.basis(state, basis))
         assert await to_delete(member) == ["lepton data remove m2/book --ended"]

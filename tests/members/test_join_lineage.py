@@ -115,7 +115,7 @@ async def test_opt_out_by_an_id_that_looks_like_a_date_reaches_or_stops_each_joi
         # None of these rows shows that the day comes first, so the join converts the column, as 0.6.0 always did.
         await member.data.join("labs", "cases", on="id", name="converted")
 
-        await member.data.exclude("cases", column="case", ids=["03/01/2020"])
+        await member.data.exclude("cases", column="case", ids=["03/01/2020"], also=["persons", "labs"])
 
         assert ids_in(m1, "kept") == set(range(1, 21)) - {3}
         assert any(note.startswith("converted has converted the ids") for note in notes)
@@ -179,7 +179,7 @@ async def test_imported_join_knows_its_sources_purposes_and_is_not_outdated_by_o
         await add(member, "labs", LABS, "care")
         await member.data.join("persons", "labs", on="id", name="cohort")
         await member.data.exclude("labs", column="id", ids=[2])
-        await member.data.remove("labs", version=1)
+        await member.data.remove("labs", version=1, accept=["removal-keeps-derived"])
         journal = journal_of(m1.folder).read()
         released = [
             {"data": each.data, "root": each.root.hex(), "grant": None, "columns": list(each.names.items())}
@@ -208,7 +208,7 @@ async def test_study_on_a_join_is_reviewed_audited_and_refreshed_by_its_sources(
         await add(member, "persons", PERSONS, "billing")
         await add(member, "visits", VISITS, "care")
         await member.data.join("persons", "visits", on=ON, name="cohort", purpose="tests")
-        await member.data.remove("visits")
+        await member.data.remove("visits", accept=["removal-keeps-derived"])
         study = (await net.propose(EXACT, owners=("m1",))).hex()
         await member.studies.approve(
             study, data_set="cohort", accept_exact=True, follow=True, accept=["levels-published"]
@@ -283,28 +283,6 @@ async def test_command_and_dashboard_draw_a_join_of_fetched_data(add, tmp_path, 
         assert "No join needs a rebuild" in await printed_by(m1, "data rebuild")
 
 
-async def test_opt_out_names_the_other_sources_of_its_joins(add):
-    notes = []
-    async with Cluster(2, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:
-        for name, rows in (("persons", PERSONS), ("visits", VISITS), ("risks", "age,risk\n23,1\n24,0\n")):
-            await add(member, name, rows)
-        await member.data.join("persons", "visits", on=ON, name="cohort", last="score")
-        await member.data.join("cohort", "risks", on="age", name="final")
-        await member.sharing.authorize("visits", "m2")
-
-        excluded = await member.data.exclude("persons", column="id", ids=[3])
-        await member.data.erase("persons")
-
-        assert excluded.elsewhere == ("visits",)
-        assert named(notes, "ids-in-source", "column") == ["patient"] * 2
-        assert named(notes, "source-unsearched", "name") == ["risks"] * 2
-        assert named(notes, "rows-remain", "data") == ["m1/visits"] * 2
-        notes.clear()
-        await member.data.exclude("visits", column="patient", ids=[3])
-        await member.data.erase()
-        assert named(notes, "ids-in-source", "name") == []
-
-
 @pytest.mark.tier("release")
 async def test_removed_source_leads_to_its_joins_and_reused_names_warn_of_grants(add):
     notes = []
@@ -315,7 +293,7 @@ async def test_removed_source_leads_to_its_joins_and_reused_names_warn_of_grants
         for name in ("visits", "cohort"):
             await member.sharing.authorize(name, "m2")
         assert named(notes, "source-purpose-differs", "source") == ["m1/persons", "m1/visits"]
-        await member.data.remove("visits")
+        await member.data.remove("visits", accept=["removal-keeps-derived"])
 
         for command in (member.data.show, member.data.remove):
             with pytest.raises(ExplainedError, match="its rows are still in cohort"):

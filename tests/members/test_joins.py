@@ -45,7 +45,7 @@ async def test_opt_outs_reach_what_is_joined_from_a_source(tmp_path, monkeypatch
         labs = "id,level\n" + "".join(f"{at},1\n" for at in range(9))
         for name, rows in (("persons", PERSONS), ("visits", VISITS), ("labs", labs)):
             await add_rows(cluster, f"m1/{name}", rows, tmp_path)
-        await member.data.exclude("persons", column="id", ids=[2])
+        await member.data.exclude("persons", column="id", ids=[2], also=["labs"])
         words = f"data join persons visits --on {ON} --name cohort --last score --purpose tests --yes --json".split()
 
         printed = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(m1.folder.root), *words])
@@ -57,7 +57,9 @@ async def test_opt_outs_reach_what_is_joined_from_a_source(tmp_path, monkeypatch
         # The in-process daemon logs to the same stream.
         facts = json.loads(re.search(r"(?ms)^\{$.*?^\}", printed.stdout)[0])
         assert (facts["rows"], facts["unmatched"]) == (18, {"persons": 1, "visits": 6})
-        assert {name: own.rows for name, own in result.also.items()} == {"cohort": 1, "tested": 1}
+        assert {name: own.rows for name, own in result.also.items()} == dict.fromkeys(
+            ("persons", "labs", "cohort", "tested"), 1
+        )
         assert (ids_in(m1, "cohort"), ids_in(m1, "tested")) == (set(range(5, 21)), {5, 6, 7, 8})
         with pytest.raises(ExplainedError, match="excluded"):
             await member.data.extract("tested", tmp_path / "old", version=1)
@@ -152,5 +154,5 @@ async def test_opt_out_names_a_fetched_source_until_it_is_removed(tmp_path):
 
         assert "lepton data remove m2/visits" in note
         assert note in notes
-        await member.data.remove("m2/visits", version=1)
+        await member.data.remove("m2/visits", version=1, accept=["removal-keeps-derived"])
         assert (await member.data.erase("persons")).unreachable == (backups,)

@@ -19,6 +19,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_opt_out import DESCRIPTION, owner
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in
+from tests.members.test_web_studies import confirmed
 from tests.tools.sharing import add_rows, held_vault
 
 
@@ -28,7 +29,7 @@ def table(*ids, column="id", other="age"):
 
 def ids_in(member, name):
     vault = held_vault(member)
-    with vault.open(vault.records.version(name)) as file:
+    with vault.inspect(vault.records.version(name)) as file:
         return [row[0] for row in csv.reader(io.StringIO(file.read().decode())) if row][1:]
 
 
@@ -42,7 +43,7 @@ def fields_of(notes, code):
     return [note.fields for note in notes if has_code(note, code)]
 
 
-async def test_other_data_sets_with_the_ids_are_named_and_keep_their_rows(tmp_path):
+async def test_other_data_sets_with_the_ids_are_paused_and_keep_their_rows(tmp_path):
     notes, before_question = [], []
     async with (
         Cluster(1, network="memory") as cluster,
@@ -61,10 +62,14 @@ async def test_other_data_sets_with_the_ids_are_named_and_keep_their_rows(tmp_pa
 
         result = await member.data.exclude("patients", column="id", ids=[7, 8])
 
-        assert (result.elsewhere, result.also) == (("earlier", "labs"), {})
-        counts = {one["name"]: one["count"] for one in fields_of(before_question, "ids-elsewhere")}
-        assert counts == {"earlier": "1", "labs": "2"}
-        assert [one["name"] for one in fields_of(before_question, "ids-unchecked")] == ["rounded"]
+        paused = ["earlier", "labs", "rounded"]
+        assert (list(result.elsewhere), result.also, held_vault(m1).pauses.names()) == (paused, {}, paused)
+        assert [one["cause"].partition(" of these")[0][:18] for one in fields_of(before_question, "ids-elsewhere")] == [
+            "has 1 id",
+            "has 2 ids",
+            "cannot be searched",
+        ]
+        await member.data.resume("labs")
         assert (ids_in(m1, "patients"), len(ids_in(m1, "labs"))) == (["9"], 4)
 
 
@@ -161,7 +166,7 @@ async def test_only_an_admin_excludes_in_the_dashboard_and_the_trail_has_no_id(t
         assert ["/do/data.exclude" in (await one.open("/data"))[2] for one in (admin, approver)] == [True, False]
         assert (await approver.open("/do/data.exclude", form))[0] == 403
         question = (await admin.open("/do/data.exclude", form))[2]
-        assert ("staff has 1 of these ids" in question, len(ids_in(m1, "labs"))) == (True, 2)
+        assert ("staff has 1 id of these persons" in question, len(ids_in(m1, "labs"))) == (True, 2)
         hidden = dict(re.findall(r'type="hidden" name="([^"]+)" value="([^"]*)"', question))
         done = html.unescape((await admin.open("/do/data.exclude", hidden))[2])
 
@@ -170,3 +175,8 @@ async def test_only_an_admin_excludes_in_the_dashboard_and_the_trail_has_no_id(t
         trail = "".join(path.read_text() for path in AuditTrail(m1.folder).files())
         entries = [line for line in trail.splitlines() if "persons-excluded" in line]
         assert (['"admin"' in line for line in entries], "jane-doe" in trail) == ([True, True], False)
+
+        assert "Resume staff" in (await admin.open("/data"))[2]
+        assert (await approver.open("/do/data.resume", {"name": "staff"}))[0] == 403
+        await confirmed(admin, "data.resume", {"name": "staff"})
+        assert held_vault(m1).pauses.names() == []

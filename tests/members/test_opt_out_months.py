@@ -87,7 +87,8 @@ async def test_each_version_with_the_person_is_replaced_in_its_place_also_in_des
 
         assert bank.persons("loans") == bank.persons("joined") == [[3], [4, 5], [6], [7]]
         assert (bank.registered("loans"), bank.registered("joined")) == (5, 5)
-        assert [(await bank.data.remove("loans")).version for _ in range(4)] == [7, 5, 2, 8]
+        removed = [await bank.data.remove("loans", accept=["removal-keeps-derived"]) for _ in range(4)]
+        assert [each.version for each in removed] == [7, 5, 2, 8]
 
 
 async def test_a_version_that_cannot_be_searched_is_kept_until_the_operator_answers(tmp_path):
@@ -98,7 +99,7 @@ async def test_a_version_that_cannot_be_searched_is_kept_until_the_operator_answ
         await bank.add("loans", [4, 5, 6], ("nid", "age", "card"))
         await bank.data.rebuild()
 
-        await bank.data.exclude("loans", column="card", ids=[1, 4])
+        await bank.data.exclude("loans", column="card", ids=[1, 4], also=["scores"])
         await bank.data.exclude("loans", column="nid", ids=[2])
         erased = await bank.data.erase()
 
@@ -124,7 +125,7 @@ async def test_only_the_matches_whose_source_was_removed_pause(tmp_path):
         for month, persons in enumerate(([1, 2, 3], [4, 5, 6])):
             await bank.add("loans", persons, ("nid", "age", "card"))
             await match(bank.node, target_of(bank.node, "matched", "loans", columns=("age",)), [0, 2], attempt=month)
-        await bank.data.remove("loans", version=1)
+        await bank.data.remove("loans", version=1, accept=["removal-keeps-derived"])
 
         await bank.data.exclude("loans", column="card", ids=[4])
         await bank.data.erase()

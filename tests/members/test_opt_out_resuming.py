@@ -33,9 +33,7 @@ async def test_a_study_resumes_on_its_own_data_set(tmp_path):
     async with study_cluster(2, analyst=False) as bench, owner(bench.cluster["m2"]) as member:
         await add_rows(bench.cluster, "m2/other", table(), tmp_path)
         study = await start_on_data_set(bench, tmp_path)
-        await member.data.exclude("other", column="id", ids=[0])
-        with pytest.raises(DaemonRefused, match="run lepton data exclude rows"):
-            await member.studies.approve(study)
+        assert (await member.data.exclude("other", column="id", ids=[0])).also["rows"].rows
         await member.data.exclude("rows", column="id", ids=range(10))
         await member.data.exclude("other", column="id", ids=[1])
 
@@ -132,9 +130,6 @@ async def test_a_file_in_two_data_sets_resumes_without_the_persons_of_both(tmp_p
         await member.data.exclude("rows", column="id", ids=[1])
         await member.data.exclude("other", column="id", ids=[2])
 
-        with pytest.raises(DaemonRefused, match="different exclusions"):
-            await member.studies.approve(study)
-        await member.data.exclude("rows", column="id", ids=[2])
         await member.studies.approve(study)
 
         await assert_results_lack(bench, (1, 2))

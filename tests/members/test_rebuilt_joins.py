@@ -155,6 +155,7 @@ async def test_opt_out_stops_joins_that_lack_the_redcap_row_with_the_id(tmp_path
         expected = {"latest": {125}, "earliest": {120, 130}, "reversed": {125}, "further": {125}}
 
         await member.data.exclude("export", column="card", ids=["k1"])
+        await member.data.resume("labs")
 
         assert values(m1, "whole", "sbp") == {120, 125}
         for name in expected:

@@ -56,7 +56,10 @@ async def test_repeated_linkage_adds_versions_that_keep_opt_outs(tmp_path, monke
 
         # The source spells the id of 19 differently, and so keeps that row. 16 has no match.
         await member.data.exclude("new", column="nid", ids=map(id_of, (16, 18, 19)))
-        await member.data.exclude("new-matched", column="linkage_key", ids=[keys("new-matched")[20]])
+        excluded = await member.data.exclude("new-matched", column="linkage_key", ids=[keys("new-matched")[20]])
+        assert "new" in excluded.elsewhere
+        for name in excluded.elsewhere:
+            await member.data.resume(name)
         assert (keys("new-matched").keys(), keys("all").keys()) == ({21, 22, 23}, {17, 21, 22, 23})
 
         (path := tmp_path / "next.csv").write_text(applicants(range(15, 26)))
@@ -72,9 +75,6 @@ async def test_repeated_linkage_adds_versions_that_keep_opt_outs(tmp_path, monke
             await link("loose", partner=RELAY, name="new-matched")
         with pytest.raises(DaemonRefused, match="already names a data set"):
             await link("loose", purpose="deduplicate", columns=[], name="new-matched")
-        await member.data.exclude("new-matched", column="number", ids=[21])
-        with pytest.raises(DaemonRefused, match="could bring them back"):
-            await link("loose")
-        await member.data.exclude("new", column="number", ids=[21])
+        assert (await member.data.exclude("new-matched", column="number", ids=[21])).also["new"].rows == 1
         await link("loose")
         assert keys("new-matched").keys() == {*range(22, 26)}

@@ -199,19 +199,28 @@ async def test_study_resumes_after_erasure_and_its_withdrawal_includes_descendan
         erased = await member.data.erase("persons")
         await member.studies.approve(net.id.hex())
 
-        assert {each.name for each in erased.removed} == {"persons", "cohort", "deep"}
+        assert {each.name for each in erased.removed} == {"persons", "visits", "labs", "cohort", "deep"}
         assert (await net.run())["result"]["rows"] == 36
         outcome = await member.studies.withdraw(net.id.hex(), with_derived=True)
         assert fields(outcome.notes, "derived-stopped", "data") == [("m1/deep",)]
         await net.cluster.until(lambda: not is_granted(net.cluster, id_))
 
 
-async def test_remove_names_derived_versions_or_deletes_them(tmp_path):
+async def test_remove_stops_until_derived_versions_are_kept_or_deleted(tmp_path, monkeypatch):
     notes = []
     async with joined(tmp_path, 1, say=notes.append) as (cluster, member):
+        share_held_keys(monkeypatch, cluster["m1"])
         await member.data.exclude("persons", column="id", ids=[3])
 
-        await member.data.remove("visits")
+        before = stored(cluster)
+        with pytest.raises(ExplainedError, match=r"would stay in version 1 of cohort, version 2 .* --with-derived"):
+            await member.data.remove("visits")
+        refused = await command(cluster, "data", "remove", "visits", "--yes")
+        assert (refused.exit_code, stored(cluster)) == (1, before)
+
+        kept = await command(cluster, "data", "remove", "visits", "--yes", "--accept", "removal-keeps-derived")
+        assert (kept.exit_code, stored(cluster)) == (0, before - {("visits", 2)})
+        await member.data.remove("visits", accept=["removal-keeps-derived"])
         assert fields(notes, "derived-version-remains", "name", "number") == [("cohort", "1"), ("cohort", "2")]
         removed = await member.data.remove("persons", version=1, with_derived=True)
         assert [(each.name, each.version) for each in removed.derived] == [("cohort", 1)]
@@ -237,17 +246,15 @@ async def test_erase_deletes_retired_versions_and_names_what_remains(tmp_path, m
 
         # The daemons of this process log to the same stream.
         erased, _ = json.JSONDecoder().raw_decode(result.stdout, result.stdout.index("{\n"))
-        assert stored(cluster) == {("persons", 2), ("cohort", 2), ("visits", 1), ("copy", 1)}
-        assert result.exit_code == 1
-        assert "lepton data remove copy --version 1" in erased["kept"][0]
+        assert stored(cluster) == {("persons", 2), ("cohort", 2), ("visits", 2), ("copy", 2)}
+        assert (result.exit_code, erased["kept"]) == (0, [])
         replica, download, backups = erased["unreachable"]
         assert replica.endswith("lepton data release cohort --at m3 --version 1")
         assert download.startswith("m2 may have fetched cohort")
         assert backups.startswith("Backups")
 
-        await member.data.exclude("copy", column="id", ids=[3])
         again = await member.data.erase()
-        assert ([each.name for each in again.removed], again.kept) == (["copy"], ())
+        assert ([each.name for each in again.removed], again.kept) == ([], ())
         assert replica in again.unreachable
         assert (await member.data.verify()).problems == ()
 

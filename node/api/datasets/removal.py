@@ -27,6 +27,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.app.text.timestamps import now_ms
 from node.app.text.units import counted
+from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 from node.base.types import Digest, data_owner
 from node.edge.vault import Damage, Vault, Version
@@ -53,15 +54,13 @@ async def remove(session: Session, name: str, number: int | None, *, with_derive
         places = await run_in_thread(lambda: _with_added_copies(session, vault, places, selected))
     made_from = _made_from(Folder(session.folder), vault, selected, places.descendants)
     derived = made_from if with_derived else []
+    if not with_derived:
+        _require_choice(session, selected, made_from)
 
     for note in _remaining_uses(session, selected, records.look(short_name)[0]):
         session.say(note)
     for note in _remaining_rows(session, vault, places, [selected, *derived]):
         session.say(note)
-    if made_from and not with_derived:
-        session.say(Message.of("{--with-derived} deletes a version together with those that were made from it."))
-        if len(records.numbers(short_name)) > 1:
-            session.say("Once this version is deleted, use the commands above instead.")
     session.confirm(_question(session, name, selected, derived))
 
     # The source goes last, so that an interrupted command can be repeated.
@@ -154,7 +153,10 @@ async def _remove_descendants(
 
 async def _remove_damaged(session: Session, vault: Vault, damage: Damage, *, with_derived: bool) -> Removed:
     session.say(damage.reason)
-    for note in _remaining_rows(session, vault, locate(session, [damage.data]), ()):
+    places = await run_in_thread(lambda: locate(session, [damage.data]))
+    if not with_derived:
+        _require_choice(session, damage, [each for each in vault.look()[0] if each.data in places.descendants])
+    for note in _remaining_rows(session, vault, places, ()):
         session.say(note)
     if with_derived:
         raise InvalidArgument(
@@ -173,6 +175,20 @@ async def _remove_damaged(session: Session, vault: Vault, damage: Damage, *, wit
     await session.record("data-removed", data=damage.data, version=damage.number)
     await publish_availability(session, damage.data)
     return Removed(damage.number, strays, (), is_damaged=True, name=name_of(session, damage))
+
+
+def _require_choice(session: Session, source: Version | Damage, derived: Sequence[Version]) -> None:
+    """Raise `FindingError` unless the caller has chosen to keep the derived versions."""
+    if not derived:
+        return
+    finding = Message.finding(
+        "removal-keeps-derived",
+        "rows of version {number} of {name} would stay in {derived}. To delete those too, add {--with-derived}",
+        number=source.number,
+        name=name_of(session, source),
+        derived=", ".join(f"version {version.number} of {version.name}" for version in derived),
+    )
+    require_accepted([finding])
 
 
 def _with_added_copies(session: Session, vault: Vault, places: Whereabouts, fetched: Version) -> Whereabouts:

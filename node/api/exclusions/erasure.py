@@ -9,15 +9,7 @@ from typing import Final
 from node.api.data_results import Erased
 from node.api.datasets.exported_files import exported_files
 from node.api.datasets.removal import delete, name_of, remove_command
-from node.api.exclusions.filtering import merged_lists
-from node.api.exclusions.overlaps import other_data_sets_with, relatives_with
-from node.api.exclusions.remains import (
-    fetched_sources,
-    joins_of_copies,
-    release_command,
-    retired_replicas,
-    untraced,
-)
+from node.api.exclusions.remains import fetched_sources, release_command, retired_replicas, untraced
 from node.api.exclusions.replacement import Finding, examine, replace_paused
 from node.api.exclusions.steps import register_replacement
 from node.api.exclusions.task_traces import TaskTraces, result_notes, running_notes, task_traces
@@ -26,7 +18,6 @@ from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.lineage import lineage_of, retired_versions, retiring_data_set
 from node.app.consent.datasets.replaced import paused_versions
-from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.folder.settings import Folder
 from node.app.text.units import counted
 from node.base.messages import Message
@@ -49,20 +40,16 @@ async def erase(session: Session, name: str | None) -> Erased:
     excluded = {vault.full_name(each) for each in vault.exclusions.all()}
     excluded |= {exclusion.data for exclusion in lineage_of(folder).exclusions()}
     named = sorted(excluded) if name is None else [_known(session, vault, name, excluded)]
-    places = await run_in_thread(lambda: locate(session, named))
-    scope = {*places.named, *places.descendants}
+    scope = await run_in_thread(lambda: _scope(session, vault, named))
     versions = [version for version, cause in retired if scope & {version.data, vault.full_name(cause)}]
     retired_in_scope = tuple(versions)
     erased = {vault.full_name(each.name) for each in vault.records.traces() if retiring_data_set(folder, each.root)}
     affected = (scope & (excluded | erased)) | {version.data for version in versions}
 
-    for note in await run_in_thread(lambda: dict.fromkeys(_elsewhere(session, vault, excluded.intersection(named)))):
-        session.say(note)
-
     findings = await run_in_thread(partial(_examine_paused, vault, folder, versions))
     replaceable = [finding.version for finding in findings if finding.is_replaceable]
     staying = [finding for finding in findings if not (finding.is_replaceable or finding.has_only_excluded)]
-    kept = list(joins_of_copies(folder, vault, places))
+    kept = _undecided(vault, scope)
     for damage in (damage for damage in damages if damage.data in affected):
         kept.append(
             f"Version {damage.number} of {name_of(session, damage)} is damaged, and may have excluded persons. To "
@@ -100,16 +87,36 @@ async def erase(session: Session, name: str | None) -> Erased:
     return Erased(tuple(removed), tuple(kept), (*result_notes(readers), *unreachable))
 
 
-def erasure_advice(session: Session, vault: Vault, places: Whereabouts) -> Iterator[str]:
-    """How to erase what an opt-out has retired. A source's command covers its descendants. Blocks."""
+def erasure_advice(session: Session, vault: Vault, names: Collection[str]) -> Iterator[str]:
+    """How to erase what an opt-out from these data sets has retired. Blocks."""
     causes = {vault.full_name(cause) for _, cause in retired_versions(Folder(session.folder), vault)}
-    for data in places.named:
-        own = locate(session, [data])
-        if causes & {data, *own.descendants} and set(own.sources).isdisjoint(places.named):
-            name = shlex.quote(data.partition("/")[2])
+    advised: set[str] = set()
+    scopes = {name: _scope(session, vault, [vault.full_name(name)]) for name in names}
+    # One command may cover several of them.
+    for name in sorted(names, key=lambda name: len(scopes[name]), reverse=True):
+        if causes & (scopes[name] - advised):
+            advised |= scopes[name]
             yield Message.of(
-                "to delete the versions that still have these persons, run: {lepton data erase} {name}", name=name
+                "to delete the versions that still have these persons, run: {lepton data erase} {name}",
+                name=shlex.quote(name),
             )
+
+
+def _scope(session: Session, vault: Vault, data_sets: Collection[str]) -> set[str]:
+    """These, and all that their opt-outs have covered."""
+    own = [data.partition("/")[2] for data in data_sets if data.startswith(vault.full_name(""))]
+    reached = [vault.full_name(other) for name in own for other in vault.exclusions.read(name).reached]
+    places = locate(session, list(dict.fromkeys([*data_sets, *reached])))
+    return {*places.named, *places.descendants}
+
+
+def _undecided(vault: Vault, scope: Collection[str]) -> list[str]:
+    """Why each data set is paused that may have the persons of these opt-outs."""
+    reasons = []
+    for name in vault.pauses.names():
+        if any(vault.full_name(source) in scope for source in vault.pauses.overlaps(name).values()):
+            reasons.append(vault.pauses.why_paused(name))
+    return list(filter(None, reasons))
 
 
 def _examine_paused(vault: Vault, folder: Folder, retired: Collection[Version]) -> list[Finding]:
@@ -147,25 +154,6 @@ def _question(
     notes += [f"This deletes the logs and unsent results of task {reader.name}." for reader in readers]
     what = counted(len(versions), "retired version") if versions else "these files"
     return Question(words=f"Erase {what}? This cannot be undone.", notes=tuple(notes))
-
-
-def _elsewhere(session: Session, vault: Vault, excluded: Collection[str]) -> Iterator[str]:
-    """Repeat the opt-outs' search of the data sets that they don't cover."""
-    for data in sorted(excluded):
-        places = locate(session, [data])
-        if any(source in excluded for source in places.sources):
-            # That source's search covers the ids that this one has inherited.
-            continue
-        covered = [each.partition("/")[2] for each in (*places.data_sets, *places.relatives)]
-        for ids in merged_lists(vault.exclusions.read(data.partition("/")[2]).lists):
-            yield from relatives_with(session, vault, places, ids).notes
-            yield from other_data_sets_with(vault, ids, covered, partial(_exclude_command, ids.column)).notes
-
-
-def _exclude_command(column: str, name: str) -> str:
-    return Message.of(
-        "{lepton data exclude} {name} --column {column} --ids FILE", name=shlex.quote(name), column=shlex.quote(column)
-    )
 
 
 def _known(session: Session, vault: Vault, name: str, excluded: Collection[str]) -> str:

@@ -3,33 +3,25 @@
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from node.api.data_results import Excluded
-from node.api.datasets.derivation import Passed
 from node.api.datasets.lineage import survivors
 from node.api.errors import InvalidArgument
 from node.api.exclusions.changed_ids import changed_id_warnings
 from node.api.exclusions.erasure import erasure_advice
-from node.api.exclusions.inheritance import Inheritance
-from node.api.exclusions.overlaps import other_data_sets_with, relatives_with
+from node.api.exclusions.pausing import pause, settle_excluded
+from node.api.exclusions.planning import Plan, Planner
 from node.api.exclusions.remains import exposure, leftovers
 from node.api.exclusions.replacement import replace_paused
-from node.api.exclusions.steps import (
-    Exclusion,
-    describe,
-    enforce,
-    finish,
-    latest_version,
-    prepare,
-)
-from node.api.exclusions.stopped_versions import StoppedVersions, enforce_stop, plan_stop
+from node.api.exclusions.steps import Exclusion, describe, enforce, finish, latest_version
+from node.api.exclusions.stopped_versions import enforce_stop
 from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.lineage import lineage_of
+from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.folder.settings import Folder
-from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
@@ -51,67 +43,83 @@ async def exclude(
     further = [also] if isinstance(also, str) else also
     for each in (name, *further):
         _require_not_only_in_descendants(session, vault, each)
-    names = list(dict.fromkeys(latest_version(vault, each).name for each in (name, *further)))
+    named = list(dict.fromkeys(latest_version(vault, each).name for each in (name, *further)))
     with ExitStack() as locks:
-        for each in names:
-            locks.enter_context(vault.exclusions.locked(each))
-        places = await run_in_thread(partial(locate, session, [session.full_name(each) for each in names]))
-        derived = [data.partition("/")[2] for data in places.descendants]
-        for each in derived:
-            locks.enter_context(vault.exclusions.locked(each))
-        prepared, lists, stop = await run_in_thread(
-            partial(_prepare_all, session, vault, names, derived, given, read_as)
-        )
-        lineage = lineage_of(folder)
-        remaining = [each for each in derived if each not in stop.reasons]
-        for each in names:
-            for note in await run_in_thread(
-                partial(changed_id_warnings, vault, lineage, prepared[each], given, remaining)
-            ):
-                session.say(note)
-        named = names
-        names = [each for each in dict.fromkeys([*names, *derived]) if each in prepared]
-        exclusions = [prepared[each] for each in names]
-        questions = [
-            await describe(_naming(session, one, names), vault, one, lists[one.latest.name]) for one in exclusions
-        ]
-        for note in stop.notes:
-            session.say(note)
-        remedy = partial(Message.remedy, "also")
-        overlaps = await run_in_thread(lambda: other_data_sets_with(vault, given, names, remedy))
-        relatives = await run_in_thread(lambda: relatives_with(session, vault, places, given, overlaps.names))
-        for note in (*overlaps.notes, *relatives.notes):
-            session.say(note)
-        words = " ".join([*(question.words for question in questions), "This cannot be undone."])
-        exposed = []
-        if stop.fingerprints or any(one.survey.retired for one in exclusions):
-            exposed = await run_in_thread(lambda: list(exposure(session, places)))
-        notes = [note for question in questions for note in question.notes]
-        notes += [*stop.notes, *(use.effect for use in stop.uses)]
-        session.confirm(Question(words=words, notes=tuple(dict.fromkeys([*notes, *exposed]))))
-        # All stop first, so that a version that cannot be written leaves no data set in use.
-        source = next(each for each in prepared if each in named)
-        await enforce(session, vault, prepared[source])
-        # Before the descendants' own exclusions, because a version keeps the cause that has stopped it.
-        await run_in_thread(partial(enforce_stop, folder, vault, source, stop))
-        for each in prepared:
-            if each != source:
-                await enforce(session, vault, prepared[each])
-        searched = {root for one in exclusions for root in one.survey.searched}
+
+        @cache
+        def lock(data_set: str) -> None:
+            locks.enter_context(vault.exclusions.locked(data_set))
+
+        plan = await run_in_thread(lambda: Planner(session, vault, lock).plan(named, given, read_as))
+        places = await run_in_thread(partial(locate, session, [session.full_name(each) for each in plan.targets]))
+        names = [each for each in dict.fromkeys([*named, *plan.covered]) if each in plan.prepared]
+        exposed = await _confirm(session, vault, plan, names, places)
+        await _enforce(session, vault, plan)
+        searched = {root for one in plan.prepared.values() for root in one.survey.searched}
         replacements = {
-            each: await run_in_thread(partial(replace_paused, vault, folder, each, searched))
-            for each in dict.fromkeys([*names, *derived])
+            each: await run_in_thread(partial(replace_paused, vault, folder, each, searched)) for each in plan.covered
         }
-    first, *others = [await finish(session, vault, prepared[each], replacements[each]) for each in names]
+        await run_in_thread(partial(settle_excluded, vault, plan.covered))
+    first, *others = [await finish(session, vault, plan.prepared[each], replacements[each]) for each in names]
     for own in replacements.values():
         for finding in own.remaining:
             session.say(finding.advice)
-    advice = await run_in_thread(lambda: [*leftovers(session, vault, places), *erasure_advice(session, vault, places)])
+    advice = await run_in_thread(lambda: [*leftovers(session, vault, places), *erasure_advice(session, vault, named)])
     # `--yes` skips the question, so its warnings are repeated.
     for note in dict.fromkeys([*exposed, *advice]):
         session.say(note)
-    first = replace(first, stopped=tuple(dict.fromkeys([*first.stopped, *(use.name for use in stop.uses)])))
-    return replace(first, also=dict(zip(names[1:], others, strict=True)), elsewhere=overlaps.names + relatives.names)
+    stopped = tuple(dict.fromkeys([*first.stopped, *(use.name for use in plan.stop.uses)]))
+    paused = tuple(dict.fromkeys(each.name for each in plan.suspects))
+    return replace(first, stopped=stopped, also=dict(zip(names[1:], others, strict=True)), elsewhere=paused)
+
+
+async def _confirm(session: Session, vault: Vault, plan: Plan, names: Sequence[str], places: Whereabouts) -> list[str]:
+    """Ask one question about all the `names`. Returns its warnings about who can see the change."""
+    lineage = lineage_of(Folder(session.folder))
+    remaining = [each for each in plan.derived if each not in plan.stop.reasons]
+    for name in (name for name, target in plan.targets.items() if target.is_named):
+        find = partial(changed_id_warnings, vault, lineage, plan.prepared[name], plan.passed[name].lists[0], remaining)
+        for note in await run_in_thread(find):
+            session.say(note)
+    questions = []
+    for name in names:
+        exclusion = plan.prepared[name]
+        questions.append(
+            await describe(_naming(session, exclusion, names), vault, exclusion, plan.passed[name].lists[0])
+        )
+    pauses = [*plan.stop.notes, *(suspect.note for suspect in plan.suspects)]
+    for note in pauses:
+        session.say(note)
+    exposed = []
+    if plan.stop.fingerprints or any(one.survey.retired for one in plan.prepared.values()):
+        exposed = await run_in_thread(lambda: list(exposure(session, places)))
+    words = " ".join([*(question.words for question in questions), "This cannot be undone."])
+    notes = [note for question in questions for note in question.notes]
+    notes += [*pauses, *(use.effect for use in plan.stop.uses), *exposed]
+    session.confirm(Question(words=words, notes=tuple(dict.fromkeys(notes))))
+    return exposed
+
+
+async def _enforce(session: Session, vault: Vault, plan: Plan) -> None:
+    """All stop before any is replaced, so that a version that cannot be written leaves no data set in use."""
+    # A version keeps the cause that has stopped it, so the copies come last, and the stop precedes the descendants.
+    copies = [name for name, target in plan.targets.items() if target.is_copy]
+    order = sorted(plan.prepared, key=lambda name: name in copies)
+    source = next(name for name in order if name in plan.targets)
+    await enforce(session, vault, plan.prepared[source])
+    await run_in_thread(partial(enforce_stop, Folder(session.folder), vault, source, plan.stop))
+    for name in order:
+        if name != source:
+            await enforce(session, vault, plan.prepared[name])
+    first = next(iter(plan.targets))
+    await run_in_thread(partial(pause, vault, first, plan.suspects))
+    await run_in_thread(partial(_record_reach, vault, first, plan))
+
+
+def _record_reach(vault: Vault, source: str, plan: Plan) -> None:
+    record = vault.exclusions.read(source)
+    reached = [*record.reached, *(name for name, target in plan.targets.items() if not target.is_named)]
+    vault.exclusions.keep(source, replace(record, reached=tuple(dict.fromkeys(reached))))
 
 
 def _require_not_only_in_descendants(session: Session, vault: Vault, name: str) -> None:
@@ -121,44 +129,6 @@ def _require_not_only_in_descendants(session: Session, vault: Vault, name: str) 
             f"nobody was excluded, because the vault has no version of {name}. Its rows are still in "
             f"{', '.join(stored)}: exclude the persons from those, or remove them"
         )
-
-
-def _prepare_all(
-    session: Session, vault: Vault, names: Sequence[str], derived: Sequence[str], given: IdList, read_as: Sequence[str]
-) -> tuple[dict[str, Exclusion], dict[str, IdList], StoppedVersions]:
-    """By data set, sources first: its exclusion and its ids. Then the versions that pause instead."""
-    prepared: dict[str, Exclusion] = {}
-    lists: dict[str, IdList] = {}
-    inheritance = Inheritance(vault, Folder(session.folder), names)
-    for name in inheritance.in_order({*names, *derived}):
-        real = {id_ for each in names if each in prepared for id_ in prepared[each].survey.found}
-        own = inheritance.inherit(name, real)
-        if name in names:
-            lists[name] = given
-        elif not own.lists:
-            # A linkage matched none of these persons, or they cannot be found.
-            continue
-        elif not vault.records.numbers(name):
-            inheritance.stopped[name] = "is not in the vault"
-            inheritance.passed[name] = Passed(own.lists, vault.exclusions.read(name))
-            continue
-        else:
-            lists[name] = own.lists[0]
-        # The other hints describe the first data set's file.
-        hints = read_as if name == names[0] else [*own.read_as, *(hint for hint in read_as if hint == lists[name].by)]
-        try:
-            exclusion = prepare(session, vault, name, lists[name], hints, own, is_named=name in names)
-        except ExplainedError as error:
-            if name in names:
-                raise
-            inheritance.stopped[name] = f"cannot be searched ({error})"
-            continue
-        prepared[name] = exclusion
-        inheritance.passed[name] = Passed(tuple(dict.fromkeys([lists[name], *own.lists])), exclusion.survey.exclusions)
-        if name not in names:
-            # A join leaves out many persons, so only the sources report ids without a row.
-            exclusion.survey.found.update(lists[name].ids)
-    return prepared, lists, plan_stop(session, vault, inheritance.stopped, inheritance.undecided, prepared)
 
 
 async def _read_list(

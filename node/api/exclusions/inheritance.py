@@ -33,10 +33,10 @@ class Inheritance:
         """The originals of those versions, and of those that were paused before."""
 
     def in_order(self, names: Iterable[str]) -> list[str]:
-        """Sources first: a data set has more ancestors than any of its sources."""
+        """Sources first: a data set has more ancestors than any of its sources. Otherwise the order stays."""
 
-        def key(name: str) -> tuple[int, str]:
-            return len({each.data for each in self._lineage.ancestors(self._vault.full_name(name))}), name
+        def key(name: str) -> int:
+            return len({each.data for each in self._lineage.ancestors(self._vault.full_name(name))})
 
         return sorted(names, key=key)
 

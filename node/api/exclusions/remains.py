@@ -55,7 +55,6 @@ def leftovers(session: Session, vault: Vault, places: Whereabouts) -> Iterator[s
         for version in paused_versions(folder, vault.records, name):
             if version.root in roots:
                 yield f"{name} has a copy that is no longer used. {_copy_advice(session, version)}"
-    yield from joins_of_copies(folder, vault, places)
     yield from fetched_sources(folder, vault, places)
 
 
@@ -78,27 +77,6 @@ def _copy_advice(session: Session, version: Version) -> str:
         f"To keep its other rows, exclude the persons from {version.name} too, by a column that has their ids. To "
         f"delete it, run: {remove_command(session, version)}"
     )
-
-
-def joins_of_copies(folder: Folder, vault: Vault, places: Whereabouts) -> Iterator[str]:
-    """An opt-out retires a copy, but only that copy's own opt-outs reach its descendants."""
-    lineage = lineage_of(folder)
-    usable = [each for each in vault.look()[0] if not retiring_data_set(folder, each.root)]
-    for copy, roots in _retired_copies(folder, vault, places).items():
-        originals = set(map(lineage.original, roots))
-        names = set()
-        for version in usable:
-            ancestors = lineage.ancestors_at(version.data, version.root)
-            if any(lineage.original(each.root) in originals for each in ancestors):
-                names.add(version.name)
-        for name in sorted(names):
-            yield Message.finding(
-                "derived-from-copy",
-                "{name} is derived from the copy {copy}, and is still in use. Exclude the same persons from {copy}, "
-                "or remove {name}.",
-                name=name,
-                copy=copy.partition("/")[2],
-            )
 
 
 def retired_replicas(folder: Folder, places: Whereabouts) -> list[Replica]:

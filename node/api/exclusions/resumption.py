@@ -1,4 +1,4 @@
-"""Ends the pause of a data set after a restore, or of the versions in which an opt-out may have missed persons."""
+"""Ends the pause of a data set, or of the versions in which an opt-out may have missed persons."""
 
 from collections.abc import Mapping
 from functools import partial
@@ -25,15 +25,22 @@ async def resume(session: Session, name: str, number: int | None) -> None:
     await run_in_thread(lambda: check_for_losses(vault, folder, name, registered_versions(folder, data)))
     missing = vault.pauses.missing(name)
     was_restored = await run_in_thread(lambda: is_restored(folder))
-    if was_restored and vault.records.numbers(name):
+    overlaps = vault.pauses.overlaps(name)
+    is_decided = bool(overlaps) and was_restored and vault.pauses.is_settled(name, restore_id(folder))
+    if was_restored and vault.records.numbers(name) and not is_decided:
         # This ends the pause only for commands. The daemon waits for a new block in any case.
         missing[restore_id(folder)] = "any change since the backup"
-    if missing and number is not None:
+    if (missing or overlaps) and number is not None:
+        cause = "after a restore" if missing else "by an opt-out from another data set"
         raise InvalidArgument(
-            Message.of("all of {name} is paused after a restore. First run: {lepton data resume} {name}", name=name)
+            Message.of(
+                "all of {name} is paused {cause}. First run: {lepton data resume} {name}", name=name, cause=cause
+            )
         )
     if missing:
         await _resume_data_set(session, vault, name, missing)
+    elif overlaps:
+        await _resume_overlapping(session, vault, name, overlaps)
     elif await run_in_thread(partial(paused_versions, folder, vault.records, name)):
         with vault.exclusions.locked(name):
             await _resume_versions(session, vault, name, number)
@@ -49,6 +56,20 @@ async def _resume_data_set(session: Session, vault: Vault, name: str, missing: M
     session.confirm(Question(words=words, notes=tuple(f"The vault lacks {text}." for text in descriptions)))
     await session.require_record("data-resumed", data=vault.full_name(name), missing=descriptions)
     for change in missing:
+        vault.pauses.settle(name, change)
+    if why := vault.pauses.why_paused(name):
+        session.say(why)
+
+
+async def _resume_overlapping(session: Session, vault: Vault, name: str, overlaps: Mapping[Digest, str]) -> None:
+    sources = sorted(set(overlaps.values()))
+    words = (
+        f"Confirm that {name} has none of the persons who were excluded from {' and '.join(sources)}? If it has, "
+        "their data is used again."
+    )
+    session.confirm(Question(words=words))
+    await session.require_record("data-resumed", data=vault.full_name(name), excluded_from=sources)
+    for change in overlaps:
         vault.pauses.settle(name, change)
 
 

@@ -4,10 +4,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from node.api.datasets.uses import Use
-from node.api.exclusions.steps import end_uses, registered_versions, uses_of_all
+from node.api.exclusions.steps import Exclusion, end_uses, registered_versions, uses_of_all
 from node.api.session import Session
 from node.app.consent.datasets.exclusions import copies_of, identities_of
-from node.app.consent.datasets.lineage import record_exclusion
+from node.app.consent.datasets.lineage import lineage_of, record_exclusion
 from node.app.consent.datasets.replaced import unreplaced_versions
 from node.app.folder.settings import Folder
 from node.base.types import Digest
@@ -32,11 +32,15 @@ def plan_stop(
     vault: Vault,
     reasons: Mapping[str, str],
     versions: Mapping[Digest, str],
-    searched: Collection[str],
+    searched: Mapping[str, Exclusion],
 ) -> StoppedVersions:
     """For these `versions`, and the data sets in `reasons`. The `searched` ones answer for their own copies."""
     folder = Folder(session.folder)
     history = vault.records.history()
+    stopped = [each for each in history if each.name in reasons or each.root in versions]
+    retired = {root for exclusion in searched.values() for root in exclusion.survey.retired}
+    retired.update(copies_of(identities_of(vault, stopped), vault, folder))
+    versions = {**_derived_from_copies(folder, vault, retired, {*searched, *reasons}), **versions}
     stopped = [each for each in history if each.name in reasons or each.root in versions]
     tables = identities_of(vault, stopped)
     fingerprints = set(copies_of(tables, vault, folder)) - {each.root for each in history if each.name in searched}
@@ -58,3 +62,19 @@ def enforce_stop(folder: Folder, vault: Vault, source: str, stop: StoppedVersion
     vault.exclusions.keep(source, replace(record, unsearched=record.unsearched | stop.tables))
     record_exclusion(folder, vault, source, stop.fingerprints)
     end_uses(folder, stop.uses)
+
+
+def _derived_from_copies(
+    folder: Folder, vault: Vault, retired: Collection[Digest], covered: Collection[str]
+) -> dict[Digest, str]:
+    """The usable versions that have rows of a retired copy from which the persons cannot be excluded."""
+    lineage = lineage_of(folder)
+    copies = {each.root: each.name for each in vault.records.history() if each.name not in covered}
+    versions = {}
+    for version in vault.look()[0]:
+        if version.received is not None or version.name in covered or vault.exclusions.retired_by(version.root):
+            continue
+        for ancestor in lineage.ancestors_at(version.data, version.copy_of or version.root):
+            if ancestor.root in retired and ancestor.root in copies:
+                versions[version.root] = f"is derived from the copy {copies[ancestor.root]}"
+    return versions

@@ -93,6 +93,7 @@ ROWS: Final = (
             {"name": Text},
             {"version": Number | None},
         ),
+        has_form=True,
         commands=("data resume",),
     ),
     Operation(
@@ -110,7 +111,7 @@ ROWS: Final = (
             "Delete fetched data from the vault. This member's own data sets can be removed only on the server.",
             dict[str, Any],
             {"name": Text},
-            {"version": Number | None, "with_derived": bool, "ended": bool},
+            {"version": Number | None, "with_derived": bool, "ended": bool, "accept": Accept},
         ),
         has_form=True,
         commands=("data remove",),

@@ -1,4 +1,4 @@
-"""What remains after a stop, an opt-out or a deletion. Ending access never waits, so none of these stops it."""
+"""What remains after a stop, an opt-out or a deletion. Ending access never waits, so only a deletion can stop."""
 
 from typing import Final
 
@@ -14,9 +14,6 @@ DECLARED: Final = (
         "data-set-paused",
         Outcome.INFORMS,
         "A data set is paused after a restore, until you repeat the opt-outs since the backup.",
-    ),
-    Declaration(
-        "derived-from-copy", Outcome.INFORMS, "A data set that is derived from a copy still has the excluded persons."
     ),
     Declaration("derived-use-remains", Outcome.INFORMS, "A permit for a derived data set is still in force."),
     Declaration(
@@ -45,9 +42,10 @@ DECLARED: Final = (
         Outcome.INFORMS,
         "A derived data set comes from a version in which some excluded ids were not found.",
     ),
-    Declaration("ids-elsewhere", Outcome.INFORMS, "Another data set has some of the excluded ids."),
     Declaration(
-        "ids-in-source", Outcome.INFORMS, "Another source of the same join still has some of the excluded persons."
+        "ids-elsewhere",
+        Outcome.INFORMS,
+        "Another data set has some of the excluded ids. It is paused until you exclude them there too, or resume it.",
     ),
     Declaration("ids-missing", Outcome.INFORMS, "Rows without an id cannot be matched with an opt-out, and stay."),
     Declaration("ids-resemble-excluded", Outcome.INFORMS, "Some ids resemble excluded ones, and stay."),
@@ -82,6 +80,12 @@ DECLARED: Final = (
         "This member's ledger has nothing that the withdrawal takes back. It is stored anyway.",
     ),
     Declaration(
+        "removal-keeps-derived",
+        Outcome.STOPS,
+        "Derived versions have rows of the version to delete. Pass `--with-derived` to delete them too, or accept this "
+        "to keep them.",
+    ),
+    Declaration(
         "replica-holder-gone",
         Outcome.INFORMS,
         "The holder of a replica is no longer a member, so ask it to delete the replica.",
@@ -92,9 +96,6 @@ DECLARED: Final = (
     Declaration("rows-remain", Outcome.INFORMS, "A recipient keeps another grant for the data set."),
     Declaration(
         "ruled-versions-remain", Outcome.INFORMS, "A recipient keeps a grant for the versions that your rule allows."
-    ),
-    Declaration(
-        "source-unsearched", Outcome.INFORMS, "A source of the data set cannot be searched by the opt-out's column."
     ),
     Declaration(
         "task-has-copy",

@@ -182,11 +182,12 @@ def exclude(
 ) -> None:
     """Exclude persons who have opted out from a data set.
 
-    Replaces each version that has them by one without their rows, also in derived data sets, and keeps them out of
-    later versions. Jobs on a replaced version end, and studies pause until an approver runs `lepton study approve`.
-    This cannot be undone. It doesn't recall trained models, published results or others' copies. See docs/opt-out.md.
+    Replaces each version that has them by one without their rows, and keeps them out of later versions. That covers
+    copies, derived data sets, and the other sources of joins on that column. Jobs on a replaced version end, and
+    studies pause until an approver runs `lepton study approve`. This cannot be undone. It doesn't recall trained models
+    or published results. See docs/opt-out.md.
 
-    It names your other data sets that have these ids in that column, but covers only those in --also.
+    Your other data sets that have these ids are paused, until you cover them with --also or run `lepton data resume`.
 
     Example: lepton data exclude patients --column patient_id --ids opt-outs.txt
     """
@@ -231,8 +232,10 @@ def resume(
 ) -> None:
     """Confirm that a paused data set or version has nobody who has opted out.
 
-    An opt-out pauses a version that it cannot search. Resuming replaces it by a copy, without the persons that Lepton
-    can find in it.
+    An opt-out pauses your other data sets that have its ids. Resume those in which the ids are other persons.
+
+    It also pauses a version that it cannot search. Resuming replaces it by a copy, without the persons that Lepton can
+    find in it.
 
     After a restore, a data set pauses if the ledger or the audit trail shows a change that the vault lacks. If anyone
     has opted out since the backup, repeat `lepton data exclude` instead. See docs/opt-out.md.

@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from node.api.data_results import Removed
-from node.cli.basics import INTEGER_MAX, Json, console, print_json, print_note, print_text
+from node.cli.basics import INTEGER_MAX, Accept, Json, console, print_json, print_note, print_text
 from node.cli.common import call_member
 from node.cli.ordering import result_first
 
@@ -27,12 +27,14 @@ def remove(
             "--ended", help="Delete all fetched versions that are retired or whose grant has ended, and their joins."
         ),
     ] = False,
+    accept: Accept = None,
     yes: Yes = False,
 ) -> None:
     """Delete a data set version and its key from your vault.
 
     This ends every job, query and task on it at this member; the command lists them. Its record stays on the ledger.
-    Other versions and derived data sets stay in use, and grants stay in force until you revoke them.
+    If versions were derived from it, the command lists them, and stops until you choose to delete or keep them.
+    Other versions stay in use, and grants stay in force until you revoke them.
     Replicas at other members remain until you release each one with `lepton data release`.
 
     Example: lepton data remove patients --version 1
@@ -40,7 +42,9 @@ def remove(
     with result_first():
         removed = call_member(
             context.obj,
-            lambda member: member.data.remove(name, version=version, with_derived=with_derived, ended=ended),
+            lambda member: member.data.remove(
+                name, version=version, with_derived=with_derived, ended=ended, accept=accept or ()
+            ),
             yes=yes,
         )
         _print_removed(removed)

@@ -144,7 +144,7 @@ class CapabilityStatus(TypedDict):
     permits_error: str | None
     """Why `unconfirmed` cannot be determined."""
     paused_data: dict[str, str]
-    """Why each data set is paused that may have lost an exclusion in a restore."""
+    """Why each data set is paused that may have persons who have opted out."""
     unregistered_data: list[str]
     """The data sets whose version without the excluded persons is not on the ledger yet."""
     renewal_failure: str | None

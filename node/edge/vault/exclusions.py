@@ -38,6 +38,14 @@ class IdList:
 
 
 @dataclass(frozen=True, slots=True)
+class Overlap:
+    """Another data set that an exclusion has paused, and the ids that it has or may have."""
+
+    name: str
+    ids: IdList
+
+
+@dataclass(frozen=True, slots=True)
 class ChoiceCount:
     """What an exclusion removed from the rows of a REDCap export that one choice of `form=` and `event=` reads."""
 
@@ -81,6 +89,9 @@ class Exclusions:
     """Like `retired`, for tables that may have one of the persons: removed versions, and derived ones that paused."""
     cleared: tuple[tuple[Digest, int], ...] = ()
     """Each replacement from which no row had to be removed, and how many of the lists it is known to lack."""
+    reached: tuple[str, ...] = ()
+    """The copies and the other sources of joins that its exclusions have covered, although nobody named them."""
+    overlaps: tuple[Overlap, ...] = ()
 
     def origin_of(self, table: Digest) -> Filtered | None:
         """How the table was made; None if no rows were removed from it."""

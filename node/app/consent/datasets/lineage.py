@@ -64,6 +64,8 @@ def record_exclusion(
     if name in vault.derived:
         # A version that a source's exclusion has stopped keeps that cause, because this data set lacks those ids.
         retired = [fingerprint for fingerprint in retired if vault.exclusions.retired_by(fingerprint) in (None, name)]
+    # A version that its own data set has retired keeps that cause when a copy is excluded from too.
+    retired = [fingerprint for fingerprint in retired if not _is_retired_elsewhere(vault, fingerprint, name)]
     # The vault refuses them on its own, so that losing the journal revives none.
     for fingerprint in retired:
         vault.exclusions.retire(fingerprint, name)
@@ -72,3 +74,8 @@ def record_exclusion(
     new = sorted(fingerprint for fingerprint in retired if lineage.retired_by(fingerprint) != data)
     if new or ids:
         journal_of(folder).append(Exclusion(data, tuple(new), ids, before, after))
+
+
+def _is_retired_elsewhere(vault: Vault, fingerprint: Digest, name: str) -> bool:
+    cause = vault.exclusions.retired_by(fingerprint)
+    return cause is not None and cause != name and vault.records.find(cause, fingerprint) is not None

@@ -57,8 +57,6 @@ class Whereabouts:
     """Those with a version that is identical to one of the above, such as an approved file, and their descendants."""
     sources: tuple[str, ...]
     """This member's data sets from which the named ones are derived."""
-    relatives: tuple[str, ...]
-    """Those, and its other sources of the descendants. They have the same persons, but the fields below omit them."""
     untraced: tuple[str, ...]
     """Derived data sets whose sources are lost, so that they may have the rows too."""
     holders: Mapping[str, list[str]]
@@ -83,13 +81,11 @@ def whereabouts(folder: Folder, shown: Shown, named: Collection[str]) -> Whereab
     copies = _copies(_contents(folder, shown.org), ancestors, family)
     covered = sorted(family | copies)
     sources = {source for data in named for source in ancestors.get(data, ()) if data_owner(source) == shown.org}
-    relatives = {source for data in family for source in ancestors.get(data, ()) if data_owner(source) == shown.org}
     return Whereabouts(
         named=tuple(named),
         descendants=tuple(sorted(descendants.difference(named))),
         copies=tuple(sorted(copies)),
         sources=tuple(sorted(sources.difference(named))),
-        relatives=tuple(sorted(relatives - family)),
         untraced=tuple(sorted(data for data in ancestors if not ancestors[data] and data not in covered)),
         holders=_holders(shown, covered),
         replicas=tuple(_replicas(shown, covered)),
