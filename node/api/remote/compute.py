@@ -13,13 +13,14 @@ from node.api.remote.forwarding import RemoteSession, remote
 from node.api.resources import Resources
 from node.api.session import run_in_thread
 from node.api.tasks import Sharing, Tasks, sharing_of
+from node.app.authoring.files.shared_files import read_shared_program
 from node.app.operations.arguments import UPLOADS_MAX
 from node.app.tasks.file_lists import expand
 from node.base.atomic_files import atomic_write
 from node.base.config_files import parse_toml, read_config_text
 from node.base.file_limits import TASK_BYTES_MAX, OversizedError
 from node.base.findings.acceptance import accepting
-from node.base.sandbox.bundle import read_program
+from node.base.private_files import CODE as PRIVATE_FILE
 from node.edge.rpc import Outcome
 
 ARCHIVE_BYTES_MAX: Final = 1 << 40
@@ -30,7 +31,7 @@ class _LocalTask:
     """What a task file names on this machine. The server validates the rest."""
 
     text: str
-    source: str
+    program: str
     files: list[Path]
     data: list[str]
     lenders: list[str] | None
@@ -43,11 +44,13 @@ class RemoteTasks(Tasks):
     _session: RemoteSession
 
     async def run(self, file: Path | str, *, accept: Sequence[str] = ()) -> Outcome:
-        if accept:
+        if any(acceptance.partition(":")[0] != PRIVATE_FILE for acceptance in accept):
             raise NeedsServer("accepting a finding in a task's tables")
         task = await run_in_thread(lambda: _read_task(Path(file)))
+        with accepting(accept):
+            source = await run_in_thread(lambda: _source(Path(file), task.program))
         uploads = [await self._session.connection.upload(path, path.name) for path in task.files]
-        outcome: Outcome = await self._session.call("tasks.run", text=task.text, source=task.source, files=uploads)
+        outcome: Outcome = await self._session.call("tasks.run", text=task.text, source=source, files=uploads)
         return outcome
 
     async def sharing(self, file: Path | str) -> Sharing:
@@ -93,7 +96,7 @@ def _read_task(path: Path) -> _LocalTask:
         raise InvalidArgument(f"cannot read {missing[0]}: there is no such file on this machine")
     if len(files) > UPLOADS_MAX:
         raise InvalidArgument(f"{path} has {len(files)} files, but a remote task can have at most {UPLOADS_MAX}")
-    return _LocalTask(text, _source(path, str(fields.get("program", ""))), files, data, lenders)
+    return _LocalTask(text, str(fields.get("program", "")), files, data, lenders)
 
 
 def _source(path: Path, named: str) -> str:
@@ -103,7 +106,7 @@ def _source(path: Path, named: str) -> str:
 
     program = path.parent / named
     if named and named not in KINDS and (program.suffix == ".py" or program.is_dir()):
-        return read_program(program)
+        return read_shared_program(program)
     return ""
 
 

@@ -14,8 +14,10 @@ from node.app.practice.processes import ClusterError, ProcessCluster
 from node.app.practice.run import POLL_S, observe
 from node.app.practice.screen import print_line
 from node.app.text.terminal import plain_console
+from node.base.findings.acceptance import accepting
 from node.base.messages import is_detail
 from node.base.ml.metrics import format_metric
+from node.base.private_files import CODE as PRIVATE_FILE
 from node.base.types import Digest
 from node.engine.training.files import read_finished
 
@@ -26,7 +28,9 @@ def script_scenario(
     """Draft the script's job, and print the draft's notes. See `drafted_scenario` and `draft_script`."""
 
     def draft(out: Path, first: Path, _members: int) -> None:
-        drafted = draft_script(script, out, first, arguments, files=files, runs_unedited=True, sites=data)
+        # All members of this network are on the user's own machine.
+        with accepting([PRIVATE_FILE]):
+            drafted = draft_script(script, out, first, arguments, files=files, runs_unedited=True, sites=data)
         print_line(plain_console(), "\n".join(note for note in drafted.notes if not is_detail(note)))
 
     return drafted_scenario(script.stem, draft, data, count)

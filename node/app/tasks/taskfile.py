@@ -23,6 +23,7 @@ from node.app.authoring.files.checks.values import duration_problems
 from node.app.authoring.files.forecast_job import series_for_protocol
 from node.app.authoring.files.job_forms import form_of, without_zones
 from node.app.authoring.files.jobfile import read_job_file
+from node.app.authoring.files.shared_files import read_shared_program
 from node.app.consent.datasets.copies import identity_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs
@@ -44,7 +45,7 @@ from node.base.file_limits import TASK_BYTES_MAX, OversizedError
 from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.base.parquet_folders import suffix_of_pieces
-from node.base.sandbox.bundle import BundleError, pack, read_program
+from node.base.sandbox.bundle import BundleError, pack
 from node.base.table_formats import TABLE_KINDS, is_compressed, table_stem
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
@@ -381,7 +382,7 @@ def task_program(root: Path, path: Path, named: str, files: list[Path]) -> WorkP
         modules = imported_modules(source, [file for file in files if file.name != local.name])
         return WorkProgram(local.stem, pack(local.name, {**modules, local.name: source}) if modules else source)
     if named and local.is_dir():
-        return WorkProgram(local.resolve().name, read_program(local))
+        return WorkProgram(local.resolve().name, read_shared_program(local))
     allowed = [source for source in Programs(Folder(root)).allowed() if named and source.stem.startswith(named)]
     if len(allowed) == 1:
         return WorkProgram(named, allowed[0].read_text("utf-8"))

@@ -89,6 +89,13 @@ DECLARED: Final = (
     Declaration("privacy-terms-invalid", Outcome.REFUSES, "A job's privacy terms contradict each other. Refuse it."),
     Declaration("privacy-unit-chosen", Outcome.REPAIRS, "A private draft protects the persons of a repeating id."),
     Declaration(
+        "private-file-shared",
+        Outcome.STOPS,
+        "Other members would receive a file of a program that a `.gitignore` excludes, or that looks like a secret. "
+        "Remove it from the program, or accept that they can read it.",
+        subject="file",
+    ),
+    Declaration(
         "private-weights-clipped",
         Outcome.INFORMS,
         "Private training clips most gradients, which cancels their weights. That depends on the rows, so only the "

@@ -14,7 +14,7 @@ import pytest
 import torch
 from torch import nn
 
-from node.app.authoring.drafts.flower import draft_flower
+from node.app.authoring.drafts.flower import app_files, draft_flower
 from node.app.authoring.files.jobfile import JobFile, read_proposal
 from node.app.jobs.proposal import build_start, for_ledger
 from node.base.codec import decode
@@ -23,6 +23,7 @@ from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.evaluation.dry_run import try_job
 from node.learning.flower.app import FlowerError, imported
 from node.learning.flower.arrays import ArrayModule
+from node.learning.flower.fab import bundled_files
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.batchnorm import measured_progress
 from node.ledger.contracts.training.options import ProposeJob, parse_options
@@ -311,3 +312,17 @@ def test_a_large_model_is_proposed_with_12_bits_and_the_default_max_update(draft
 
     options = parse_options(decode(ProposeJob, payload).named, 7)
     assert (options.rotates, options.aggregation.bits, options.aggregation.max_update_billionths) == (True, 12, 4e9)
+
+
+def test_draft_leaves_out_what_flower_leaves_out(tmp_path):
+    app = shutil.copytree(APPS / "scikit-learn", tmp_path / "app")
+    for name in ("demo/patients.json", "demo/labels.json", "local_settings.py"):
+        (app / name).write_text("1")
+    (app / ".gitignore").write_text("local_settings.py\n")
+    project = (app / "pyproject.toml").read_text()
+    excluding = '[tool.flwr.app]\nfab-include = ["**/*.py", "**/*.json"]\nfab-exclude = ["demo/patients.json"]\n'
+    (app / "pyproject.toml").write_text(project.replace("[tool.flwr.app]\n", excluding))
+
+    files = app_files(app, "demo.client:app", bundled_files(app))
+
+    assert list(files) == ["demo/__init__.py", "demo/client.py", "demo/labels.json", "demo/server.py"]

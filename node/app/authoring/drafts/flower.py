@@ -1,11 +1,10 @@
 """Drafts a job from a Flower app: a job file, a folder program with a copy of the app, and its initial arrays."""
 
 import json
-import os
 import re
 import subprocess
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -23,6 +22,7 @@ from node.base.sandbox.bundle import SINGLE_FILE, TEXT_SUFFIXES, pack, read_text
 from node.base.sandbox.requirements import RequirementError, require_installed
 from node.base.toml_text import comment, comment_line, setting, to_toml
 from node.learning.flower.app import APP_FOLDER, DEPLOYMENT, REQUIREMENT, SETTINGS_FILE, Config, FlowerError
+from node.learning.flower.fab import bundled_files
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
@@ -82,11 +82,11 @@ def draft_flower(
     project, request = read_project(app)
     request["run_config"] = with_run_config(request["run_config"], run_config)
     request["node_config"] = read_node_config(node_config)
-    sources = app_files(app, request["client_app"])
     try:
         require_installed(pack(SINGLE_FILE, {SINGLE_FILE: "", "requirements.txt": REQUIREMENT}))
     except RequirementError as error:
         raise FlowerError(f"Flower apps need {REQUIREMENT}. Install it: {install_extra('flower')}") from error
+    sources = app_files(app, request["client_app"], bundled_files(app), data)
     dependencies = project.get("dependencies", [])
     requirements, changes = requirements_for(dependencies, sources, request["client_app"])
     with tempfile.TemporaryDirectory(prefix="lepton-flower-") as scratch:
@@ -141,21 +141,33 @@ def read_project(app: Path) -> tuple[Config, Config]:
     return content.get("project", {}), {**components, "run_config": run_config}
 
 
-def app_files(app: Path, client_app: str) -> dict[str, str]:
-    """The app's Python files, and the text files in the ClientApp's package. Other files may be the user's data."""
+def app_files(app: Path, client_app: str, bundled: Collection[str], data: Path | None = None) -> dict[str, str]:
+    """Of the files that Flower has `bundled`, the Python files, and the text files in the ClientApp's package.
+
+    Other files may be the user's data.
+    """
     package, files = app / re.split(r"[.:]", client_app)[0], {}
-    for parent, folders, names in os.walk(app):
-        packages = [name for name in folders if name.isidentifier()]
-        folders[:] = sorted(name for name in packages if not Path(parent, name, "pyvenv.cfg").exists())
-        for path in (Path(parent, name) for name in sorted(names) if not name.startswith(".")):
-            if path.suffix == ".py" or (path.suffix in TEXT_SUFFIXES and path.is_relative_to(package)):
-                if path.is_symlink() or not path.is_file():
-                    raise FlowerError(f"{path} is a symbolic link or a special file. Put a copy in the app's folder.")
-                files[path.relative_to(app).as_posix()] = read_text(path)
+    for name in sorted(bundled):
+        path = app / name
+        is_data = data is not None and path.is_relative_to(data.resolve())
+        is_resource = path.suffix in TEXT_SUFFIXES and path.is_relative_to(package) and not is_data
+        if (path.suffix == ".py" or is_resource) and _is_importable(app, Path(name)):
+            files[name] = read_text(path)
     module = client_app.partition(":")[0].replace(".", "/")
     if not files.keys() & {f"{module}.py", f"{module}/__init__.py"}:
-        raise FlowerError(f"{app} has no {module}.py, which pyproject.toml names as the ClientApp")
+        raise FlowerError(
+            f"{app} has no {module}.py, which pyproject.toml names as the ClientApp, or Flower leaves it out: check "
+            ".gitignore, fab-include and fab-exclude"
+        )
     return files
+
+
+def _is_importable(app: Path, file: Path) -> bool:
+    """Whether a file, by its path in the app, is visible and in a package that is no virtual environment."""
+    if file.name.startswith(".") or not (app / file).is_file():
+        return False
+    folders = file.parents[:-1]
+    return all(folder.name.isidentifier() and not (app / folder / "pyvenv.cfg").exists() for folder in folders)
 
 
 def _read_server(request: Config, file: Path, dependencies: Sequence[str]) -> Config:

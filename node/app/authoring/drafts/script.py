@@ -35,6 +35,7 @@ from node.app.authoring.drafts.variables import variable_notes
 from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 from node.base.ml.selection import evident_selection
+from node.base.private_files import private_file_findings
 from node.base.sandbox.bundle import SINGLE_FILE, pack, read_text
 from node.base.sandbox.dataset_cache import cache_variables
 from node.base.sandbox.environments import Environment, Interpreter
@@ -182,7 +183,8 @@ def draft_script(
         config = _model_config(script, words, code, copy, run, tables)
         notes = [*_run_notes(run, copy, metric_note), *doubts, *_variable_notes(copy, draft.extra, words)]
         lacking = lacking_class_findings(run.carried_classes, run.facts)
-        require_accepted([*notes, *lacking, *_publishing_findings(run, copy, tables, words)])
+        private = private_file_findings(script.parent, [path for path in copy.origins if path != script])
+        require_accepted([*notes, *lacking, *private, *_publishing_findings(run, copy, tables, words)])
         if torchrun.SETTING in config and epsilon is None:
             notes.append(_CALLBACK_NOTE if config[torchrun.SETTING] == torchrun.CALLBACK else _RANKS_NOTE)
         lines = [

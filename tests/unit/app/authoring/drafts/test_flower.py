@@ -48,8 +48,12 @@ def test_data_and_environments_are_not_copied(tmp_path):
     for name in ("data/rows.json", "demo/rows.csv", "demo/labels.json", "env/pyvenv.cfg", "env/site.py", ".git/x.py"):
         (app / name).parent.mkdir(exist_ok=True)
         (app / name).write_text("1")
+    (app / "demo/patients.json").write_text("1")
+    bundled = [path.relative_to(app).as_posix() for path in app.rglob("*") if path.is_file()]
+    (app / "demo/excluded.py").write_text("1")
 
-    names = {name.removeprefix("demo/") for name in app_files(app, "demo.client:app")}
+    files = app_files(app, "demo.client:app", bundled, app / "demo/patients.json")
+    names = {name.removeprefix("demo/") for name in files}
 
     assert names == {"__init__.py", "client.py", "labels.json", "model.py", "server.py"}
 
