@@ -1,16 +1,14 @@
 """Owner and recipient see one state when access ends, and an audit of a period has what was in force."""
 
-import asyncio
 import json
 
 import pytest
-from typer.testing import CliRunner
 
 from node.api import InvalidArgument, NotAccepted
+from node.app.consent.datasets.fetched import end_of
 from node.app.consent.entries import declines
 from node.app.documents.auditfile import audit_in, audit_text, check_readable, own_uses, readable_audit
 from node.app.text.timestamps import iso
-from node.cli.main import lepton
 from node.core.permits import Kind, Name, Stop
 from node.edge.rpc.actor import Actor, acting_as
 from node.ledger.audit import verify_audit
@@ -55,17 +53,7 @@ async def test_revoking_an_authorization_ends_a_rules_grant_on_both_sides(tmp_pa
         await member.sharing.unauthorize("persons", "m2")
 
         await revocation(cluster, id_)
-        export = [
-            "--dir",
-            str(cluster["m2"].folder.root),
-            "data",
-            "convert",
-            "m1/persons",
-            "--out",
-            str(tmp_path / "out.csv"),
-        ]
-        refused = await asyncio.to_thread(CliRunner().invoke, lepton, export)
-        assert "revoked" in f"{refused.output} {refused.exception}"
+        assert "revoked" in end_of(cluster["m2"].up.store.state, id_, 0)
         assert await revocation(cluster, await ask(cluster, "persons")) == declines.NOT_ADMITTED
         assert cluster["m1"].up.backend.status()["unconfirmed"] == []
 

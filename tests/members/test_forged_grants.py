@@ -6,7 +6,7 @@ from hashlib import sha256
 
 import pytest
 
-from node.core.permits import Kind, Name, Refusal, Stop
+from node.core.permits import Kind, Name, Refusal, Stop, gate
 from node.edge.rpc import AWAITS_SECOND
 from node.engine.sync import Terms
 from node.engine.tasks.requests import TaskInput
@@ -115,7 +115,15 @@ async def test_agreement_expires_by_the_owners_record_and_clock(net):
 
     net.cluster.clock.ahead_ms = 2 * HOUR_MS
 
-    assert await net.refusal(grant) == Refusal.EXPIRED.value
+    own_gate = net.west.up.gate
+    assert (
+        gate.why_ended(own_gate.journal.read(), Name.of(Kind.GRANT, grant), own_gate.clock.now().wall_ms)
+        is Refusal.EXPIRED
+    )
+    # With the next block, the owner also tells the ledger.
+    await net.forger.write({})
+    await net.cluster.until(lambda: access.grant_refusal(net.west.up.store.state, grant, time_ms=0))
+    assert "revoked" in await net.refusal(grant)
 
 
 async def test_forged_key_release_and_replica_get_nothing(net):
@@ -219,7 +227,8 @@ async def test_upgrade_imports_only_the_consent_that_the_audit_trail_shows(net, 
         assert await net.refusal(granted) is None
         assert await net.refusal(authorized, "south") == Refusal.KEY_WITHHELD.value
         # The hidden revocation has also barred its requester.
-        assert net.unconfirmed() == [Kind.AUTOMATIC, Kind.GRANT, Kind.GRANT, Kind.KEY]
+        assert net.west.up.journal.read().stop(Name.of(Kind.AUTOMATIC, DATA, "north")) is not None
+        assert net.unconfirmed() == [Kind.GRANT, Kind.GRANT, Kind.KEY]
     else:
         assert await net.refusal(granted) == Refusal.NO_PERMIT.value
         assert net.unconfirmed() == [Kind.AGREEMENT, Kind.RULE, *[Kind.GRANT] * 4, Kind.KEY, Kind.KEY]

@@ -9,7 +9,7 @@ from node.api import InvalidArgument, NotAccepted
 from node.app.consent.entries.grant_terms import own_terms
 from node.base.codec import encode
 from node.base.messages import has_code
-from node.core.permits import Kind, Name, Refusal, Stop, gate
+from node.core.permits import Kind, Name, Refusal, gate
 from node.edge.rpc import AWAITS_SECOND, OperatorRefusal
 from node.ledger.contracts import access, agreements, resources, rules, sharing, tasks
 from node.ledger.contracts.agreements import Operation
@@ -82,8 +82,6 @@ async def test_limited_grant_releases_only_its_versions(tmp_path, protocol):
 
         name = Name.of(Kind.GRANT, grant)
         await net.forger.write({f"access/terms/{grant.hex()}": None})
-        net.west.up.journal.append(Stop(name))
-        net.confirm(Kind.GRANT)
         assert [await net.refusal(grant, version=number) for number in (1, 2, 3)] == [
             OTHER_VERSION,
             None,
@@ -250,7 +248,7 @@ async def test_further_operation_does_not_free_a_rules_grant_from_its_agreement(
 
         grant = await say(net.cluster, "north", "access", "request-several", padded)
 
-        assert await net.refusal(grant, version=2) == Refusal.NO_PERMIT.value
+        assert await net.is_declined(grant, version=2)
 
 
 async def test_removed_data_cannot_be_requested_or_granted(tmp_path):

@@ -13,6 +13,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_opt_out import owner
 from tests.members.test_permit_commands import DATA, M1, M2, command, granted, only, stop_locally
 from tests.tools.approvals import pending_at
+from tests.tools.forgery import forging
 from tests.tools.sharing import add_rows, fetched, grant, say
 from tests.tools.study_cluster import ANALYST, WAIT_S, study_cluster
 
@@ -110,8 +111,12 @@ async def test_a_grant_that_waits_for_confirmation_is_not_listed_as_lapsed(tmp_p
         await say(cluster, M1, "rules", "deploy", rules.Deploy(OPEN))
         assert "rule-remains" not in by_code((await member.requests.revoke(id_, "Done.")).notes)
 
-        await say(cluster, M2, "access", "request", access.Ask(DATA, "other", Operation.DOWNLOAD, None, ""))
-        await cluster.until(lambda: cluster[M1].up.backend.status()["unconfirmed"])
+        with forging(cluster, M2) as forger:
+            ask = access.Ask(DATA, "other", Operation.DOWNLOAD, None, "")
+            await forger.call(M1, "rules", "upgrade", rules.Upgrade(OPEN, 0))
+            await forger.write({})
+        await say(cluster, M2, "access", "request", ask)
+        await cluster.until(lambda: len(cluster[M1].up.backend.status()["unconfirmed"]) == 2)
 
         assert "unconfirmed" in await command(cluster, "data", "requests")
 

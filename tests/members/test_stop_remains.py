@@ -131,7 +131,7 @@ async def test_budget_on_source_names_holders_of_descendant_and_revokes_nothing(
 
 
 @pytest.mark.parametrize("way", ["permit", "revoke", "unauthorize", "agreement"])
-async def test_stop_names_descendants_and_repeating_it_includes_them(tmp_path, way):
+async def test_ending_access_includes_descendants(tmp_path, way):
     async with joined(tmp_path) as (cluster, member):
         same, other = [await sealed_grant(cluster, "cohort", org) for org in ("m2", "m3")]
         if way == "unauthorize":
@@ -145,28 +145,22 @@ async def test_stop_names_descendants_and_repeating_it_includes_them(tmp_path, w
             verb = ["permit", "stop"] if way == "permit" else ["data", "revoke"]
             stop = [*verb, (await sealed_grant(cluster, "persons")).hex(), "--why", "ended"]
 
-        first = await command(cluster, *stop)
-        assert all(text in first.output for text in ("m1/cohort", same.hex()[:12], "--with-derived")), first.output
-        assert is_granted(cluster, same)
-        second = await command(cluster, *stop, "--with-derived")
+        result = await command(cluster, *stop)
 
-        assert second.exit_code == 0, second.output
+        assert result.exit_code == 0, result.output
+        assert f"Also stopped grant {same.hex()[:8]} on m1/cohort" in result.output
         await cluster.until(lambda: not is_granted(cluster, same))
         assert is_granted(cluster, other)
-        assert other.hex()[:12] in second.output
-        assert "--with-derived" not in second.output
+        assert other.hex()[:12] in result.output
 
 
-async def test_dashboard_checkbox_includes_descendants(tmp_path):
+async def test_dashboard_revocation_includes_descendants(tmp_path):
     async with Cluster(2, network="memory") as cluster:
         async with owner(cluster["m1"]) as member:
             await add_cohort(cluster, member, tmp_path)
         source, derived = [await sealed_grant(cluster, name) for name in ("persons", "cohort")]
         async with dashboard(cluster) as (_, _, browser):
-            for page in ("/permits", "/data", f"/requests/{source.hex()}"):
-                assert 'name="with_derived"' in (await browser.open(page))[2]
-
-            form = {"request": source.hex(), "why": "ended", "with_derived": "yes"}
+            form = {"request": source.hex(), "why": "ended"}
             _, _, page = await browser.open("/do/requests.revoke", form)
 
         assert f"Also stopped grant {derived.hex()[:8]}" in page
