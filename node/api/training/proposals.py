@@ -34,13 +34,11 @@ from node.api.session import Session, run_in_thread
 from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.jobfile import JobFile, check_document, read_job_file, with_program
 from node.app.authoring.files.pooled_metrics import upgrade_note
-from node.app.authoring.files.program_table import ProgramTable, expand_files, names_local_file
+from node.app.authoring.files.program_table import names_local_file, require_shareable
 from node.app.authoring.files.script_features import compatibility_note, require_protocol
-from node.app.authoring.files.shared_files import read_shared_program
 from node.app.folder.settings import Folder
 from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, ready_to_propose, stage
 from node.base.findings.acceptance import require_accepted
-from node.base.private_files import secret_findings
 from node.edge.rpc import Outcome
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.about import texts_of
@@ -63,7 +61,7 @@ class Prepared:
 async def propose_file(session: Session, job: JobFile, file: Path, environment: Path | str) -> Outcome:
     """See `Jobs.propose`. `job` was read from `file`."""
     proposal, protocol = await for_network(session, job, file)
-    await run_in_thread(lambda: _require_shareable(file, job.recipe))
+    await run_in_thread(lambda: require_shareable(file, job.recipe))
     folder = Folder(session.folder)
     terms = await run_in_thread(
         lambda: ready_to_propose(proposal.terms, folder, file.parent, protocol=protocol, environment=environment)
@@ -82,7 +80,7 @@ def prepare(
     """Make a job file self-contained. `root` need not be a member's folder. Blocking. Raises `ExplainedError`."""
     document = read_job_file(file)
     JobFile.read(file, document, **overrides).check(file)
-    _require_shareable(file, document["recipe"])
+    require_shareable(file, document["recipe"])
     for name, value in overrides.items():
         if value not in (None, (), []):
             document[name] = value
@@ -155,15 +153,3 @@ async def publish(
     outcome = await session.send("training", method, payload)
     notes = (*proposal.notes, *outcome.notes, *session.readers_notes(parties))
     return replace(outcome, notes=notes)
-
-
-def _require_shareable(file: Path, recipe: Any) -> None:
-    """Stop for private files in the program's folder, or among the shared ones. The job file is valid. Blocking."""
-    if (table := ProgramTable.of(recipe)) is None:
-        return
-    program = file.parent / table.file
-    if any(program.glob("*.py")):
-        read_shared_program(program)
-    if table.share_files:
-        shared = [file.parent / name for entry in table.files for name in expand_files(file.parent, entry)]
-        require_accepted(secret_findings(file.parent, shared))

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.app.authoring.files.jobfile import read_job_file, with_program
+from node.app.authoring.files.program_table import require_shareable
 from node.app.tasks.builtin import inputs
 from node.base.buffers.mapped import read_or_map
 from node.base.sandbox.extra_files import is_code
@@ -54,7 +55,7 @@ def _wrapper_digests(source: str) -> dict[str, str]:
 def model_source(kind: str, files: Iterable[Path]) -> str | None:
     """The program of the job or model among a built-in task's files; None for a built-in model kind.
 
-    Raises `JobFileError`, `LearnerError`, `OSError`.
+    Raises `JobFileError`, `FindingError`, `LearnerError`, `OSError`.
     """
     suffixes = (".safetensors",) if kind == "predict" else (".toml", ".json")
     candidates = [file for file in files if file.suffix.lower() in suffixes and file.name != inputs.RESULTS]
@@ -64,8 +65,10 @@ def model_source(kind: str, files: Iterable[Path]) -> str | None:
     if kind == "predict":
         program = JobSpec.within(open_model(read_or_map(candidates[0]))[0]).program
         return program.source if program is not None and program.source else None
-    match with_program(candidates[0], read_job_file(candidates[0])["recipe"]):
+    recipe = read_job_file(candidates[0])["recipe"]
+    match with_program(candidates[0], recipe):
         case {"model": {"source": str(source)}} if source:
+            require_shareable(candidates[0], recipe)
             return source
     return None
 

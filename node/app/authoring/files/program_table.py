@@ -9,7 +9,10 @@ from typing import Annotated, Any, Self
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, field_validator, model_validator
 
+from node.app.authoring.files.shared_files import read_shared_program
+from node.base.findings.acceptance import require_accepted
 from node.base.output_links import require_no_output_link
+from node.base.private_files import secret_findings
 from node.base.sandbox.bundle import is_bundle, read_program
 from node.base.sandbox.extra_files import digest_of, is_code
 from node.learning.program.catalog import builtin_programs
@@ -95,3 +98,15 @@ def expand_files(folder: Path, name: str) -> Iterator[str]:
         raise ValueError(f"the folder {name} is empty")
     for entry in entries:
         yield from expand_files(folder, f"{name.rstrip('/')}/{entry}")
+
+
+def require_shareable(file: Path, recipe: Any) -> None:
+    """Raise `FindingError` for a private file of a valid recipe's program, or among those that it shares."""
+    if (table := ProgramTable.of(recipe)) is None:
+        return
+    program = file.parent / table.file
+    if any(program.glob("*.py")):
+        read_shared_program(program)
+    if table.share_files:
+        shared = [file.parent / name for entry in table.files for name in expand_files(file.parent, entry)]
+        require_accepted(secret_findings(file.parent, shared))
