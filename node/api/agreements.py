@@ -11,12 +11,12 @@ from node.api.cited_documents import require_cited, salted_digest
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
 from node.api.privacy import note_withheld_key
-from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Agreement
 from node.app.authoring.files.checks.data import agreement_problems
 from node.app.text.agreement_text import scope_rows, scope_rows_of
 from node.app.text.timestamps import until_text
+from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.types import Digest
 from node.edge.rpc import Outcome, topics
@@ -61,6 +61,7 @@ class Agreements:
         document: Path | str | None = None,
         document_sha256: str = "",
         salt: str = "",
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Draft and sign an agreement. It takes effect once all parties have signed.
 
@@ -74,14 +75,15 @@ class Agreements:
             operations: Any of train, evaluate, statistics, download and compute.
             until: The last day, or the time of expiry, in ISO 8601. The default time zone is UTC.
             conditions: Further terms in free text. Lepton doesn't enforce them.
-            versions: The only versions that it covers, as `name@2`, or as `2` if it has one data set. By default, it
-                covers all versions of a data set, including future ones.
+            versions: The only versions that it covers, as `name@2`, or as `2` if it has one data set. By default, each
+                grant under it decides.
             recipients: The only parties that can get access under it. By default, all can.
             beneficiaries: Members besides the parties whose jobs, studies and tasks the rows may serve.
             document: A file to cite, such as a contract with prices. Only its salted digest is published.
             document_sha256: The file's SHA-256, instead of `document`.
             salt: The document's salt, from `secrets.token_hex(16)`. Keep it, and send it to the other parties
                 with the file.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Returns:
             The outcome, whose `id` is the agreement's id.
@@ -90,6 +92,9 @@ class Agreements:
             InvalidArgument: A term is malformed, missing or too long, or a data set's owner is not a party.
                 Versions, beneficiaries and documents need protocol version 6, and recipients version 7.
         """
+        # Imported lazily: the small client has no ledger.
+        from node.api.reviews.grant import signature_findings
+
         session = self._session
         terms = Terms(
             title=title,
@@ -111,9 +116,10 @@ class Agreements:
         terms = _with_scope(terms, scope, (await session.client.status())["protocol"])
         for name in terms.data:
             await _warn_if_unregistered(session, name, terms.versions_of(name))
-            await warn_of_source_purposes(session, name, terms.purposes)
-        session.confirm(Question(_terms_rows(terms), parties=terms.parties))
-        outcome = await session.submit("agreements", "draft", terms)
+        findings = await run_in_thread(lambda: signature_findings(session, terms))
+        with accepting(accept):
+            session.confirm(Question(_terms_rows(terms), notes=findings, parties=terms.parties))
+            outcome = await session.submit("agreements", "draft", terms)
         if terms.document is None:
             return outcome
         note = Message.note(
@@ -132,19 +138,23 @@ class Agreements:
         document: Path | str | None = None,
         document_sha256: str = "",
         salt: str = "",
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Sign an agreement that names this organisation as a party. `comment` goes to its audit trail.
 
         If it cites a document, pass that as for `check_document`.
 
-        `grant` also grants your data sets in it to its recipients, so that they need no request. That covers only the
-        versions without other columns than those of today's latest. It also works after you have signed.
+        `grant` also grants your data sets in it to its recipients, so that they need no request. That covers today's
+        latest version, and later ones with no further column. It also works after you have signed.
+
+        `accept` names the findings to go on despite. See docs/findings.md.
 
         Raises:
             InvalidArgument: With `grant`, the agreement names no recipients, or your data sets don't exist yet.
         """
         # Imported lazily: the small client has no ledger.
-        from node.api.reviews.agreed_grants import agreed_grants, grant_rows
+        from node.api.reviews.agreed_grants import agreed_grants, review_agreed
+        from node.api.reviews.grant import require_unchanged, signature_findings
 
         session = self._session
         details = await self.check_document(agreement, document=document, document_sha256=document_sha256, salt=salt)
@@ -159,11 +169,13 @@ class Agreements:
             return Outcome(
                 b"", True, 0, True, "", "", ("You have already signed and granted this, so nothing was sent.",)
             )
-        for data in details["data"]:
-            await warn_of_source_purposes(session, data, details["purposes"])
-        rows = (*agreement_rows(details), ("action", action), *grant_rows(grants))
-        session.confirm(Question(rows, parties=tuple(details["parties"])))
-        with commenting(comment):
+        granted, findings = await run_in_thread(lambda: review_agreed(session, grants))
+        findings += await run_in_thread(lambda: signature_findings(session, id_))
+        rows = (*agreement_rows(details), ("action", action), *granted)
+        with accepting(accept), commenting(comment):
+            session.confirm(Question(rows, notes=tuple(dict.fromkeys(findings)), parties=tuple(details["parties"])))
+            current, _ = await run_in_thread(lambda: review_agreed(session, grants))
+            require_unchanged("a data set", granted, current)
             outcomes = [await session.submit(*call) for call in calls]
         for data, recipient in {(call.data, call.recipient) for call in grants if call.granted.releases_rows}:
             await note_withheld_key(session, data, recipient)

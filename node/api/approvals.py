@@ -178,7 +178,7 @@ class Approvals:
         if decision.kind == "permit":
             from node.api.permits import confirm_as_second
 
-            return run_in_thread(lambda: confirm_as_second(self._session, decision.subject))
+            return run_in_thread(lambda: confirm_as_second(self._session, decision.subject, arguments.get("version")))
         if decision.kind == "acceptance":
             from node.api.oversight.late_acceptance import accept_findings
 

@@ -168,6 +168,7 @@ class Contracts:
         from node.app.consent.lifecycle.rule_preview import Preview, known_members, known_texts
         from node.app.consent.lifecycle.store import journal_of
         from node.app.folder.stored_ledger import stored_ledger
+        from node.app.folder.vaults import own_records
 
         future_members = _member_names(future_members)
         folder = Folder(self._session.folder)
@@ -181,7 +182,8 @@ class Contracts:
                 return _Examined(tested, notes=[note, *warnings_about(tested.file.rules, {})])
             texts_of = partial(known_texts, state, self._session.settings.org_id)
             tested = _tested(file, {*members, *future_members}, protocol.in_force(state), texts_of)
-            shown = Shown(self._session.settings.org_id, state, journal_of(folder).read())
+            org = self._session.settings.org_id
+            shown = Shown(org, state, journal_of(folder).read(), own_records(folder, org))
             preview = Preview(shown, tested.compiled, future_members, time.time_ns() // 1_000_000)
             return _Examined(tested, tuple(preview.decisions()), tuple(preview.notes()))
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from node.api.accepting import takes_accept
 from node.api.arguments import check_reason, parse_digest
+from node.api.datasets.local_data import registered_purpose
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
@@ -44,6 +45,8 @@ class Draft:
     job: "JobDraft"
     accepted: frozenset[str] = frozenset()
     """The findings that were accepted when it was drafted."""
+    purpose: str = ""
+    """That of the data set from which it was drafted."""
 
     def text(self, file: Path | str, *, name: str = "", purpose: str = "", epsilon: float | None = None) -> str:
         """Render the job as TOML for editing. `file` is the path that it will be saved under.
@@ -56,7 +59,7 @@ class Draft:
             source=self.source,
             out=str(file),
             name=name or f"Predict {label}",
-            purpose=purpose or f"to predict {label}",
+            purpose=purpose or self.purpose or f"to predict {label}",
             epsilon=epsilon,
         )
         with accepting(self.accepted):
@@ -175,7 +178,8 @@ class Jobs:
         series = SeriesOptions(group, time, horizon, [known] if isinstance(known, str) else known, naive, smallest_unit)
         source, drafted = await draft_job(self._session, table, schema, label, event, model, series, hints, progress)
         require_accepted(drafted.notes)
-        return Draft(source, drafted, ACCEPTED.get())
+        purpose = await run_in_thread(lambda: registered_purpose(self._session, table))
+        return Draft(source, drafted, ACCEPTED.get(), purpose)
 
     @takes_accept
     async def try_out(

@@ -10,6 +10,7 @@ from typing import Final
 from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
+from node.api.oversight.grant_extension import review_extension
 from node.api.oversight.late_acceptance import accept_findings
 from node.api.oversight.permit_confirmation import Confirmation, prepare
 from node.api.oversight.permit_notes import changed_work, reach_of, work_users
@@ -23,6 +24,9 @@ from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.permit_status import permit_status
 from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.agreement_limit import AgreementLimit
+from node.app.consent.entries.coverage import awaited_version
+from node.app.consent.entries.grant_terms import effective_permit
+from node.app.consent.entries.sharing_review import claim_reviews
 from node.app.consent.entries.shown import Shown
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.gate import policy_of
@@ -35,10 +39,11 @@ from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
+from node.app.folder.vaults import own_records
 from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
-from node.core.permits import EgressPolicy, Kind, Name, Permit
+from node.core.permits import EgressPolicy, Entry, Kind, Name, Permit
 from node.core.permits.status import DataStatus
 from node.edge.rpc import OperatorError, Outcome, topics
 from node.edge.rpc.actor import caller
@@ -78,8 +83,8 @@ class _View:
     def _limit(self) -> AgreementLimit:
         return AgreementLimit(self.shown)
 
-    def agreement_notes(self, item: Item) -> Iterator[str]:
-        """What to do about a grant that the agreements with its recipient would not allow."""
+    def grant_notes(self, item: Item) -> Iterator[str]:
+        """What to do about a grant that its agreements would not allow, or whose latest version waits for a person."""
         if item.permit.name.kind is not Kind.GRANT or item.state not in ("active", "unconfirmed"):
             return
         with suppress(*MALFORMED):
@@ -89,6 +94,13 @@ class _View:
                     "No agreement limits or ends this grant, although you have signed one with its recipient. End it "
                     "with `{lepton permit stop} {id}`, or keep it with `{lepton permit confirm} {id}` and "
                     "{--outside-agreement}",
+                    id=item.permit.name.id[:12],
+                )
+            if item.state == "active" and (number := awaited_version(self.shown, item.permit)) is not None:
+                yield Message.note(
+                    "version-awaits-confirmation",
+                    "It does not cover version {number}, the latest. To review that, run: {lepton permit confirm} {id}",
+                    number=number,
                     id=item.permit.name.id[:12],
                 )
 
@@ -137,7 +149,7 @@ class Permits:
                 reach = view.reach
                 summaries = [summary_of(reach, item) for item in items]
                 for summary, item in zip(summaries, items, strict=True):
-                    summary["notes"] += view.agreement_notes(item)
+                    summary["notes"] += view.grant_notes(item)
                 return summaries, view.failure
 
         permits, failure = await run_in_thread(read)
@@ -153,7 +165,7 @@ class Permits:
                 items = view.find(permit)
                 item = next((item for item in items if item.state == "active"), items[0])
                 details = details_of(view.reach, item)
-                details["notes"] += view.agreement_notes(item)
+                details["notes"] += view.grant_notes(item)
                 return details
 
         details = await run_in_thread(read)
@@ -203,12 +215,20 @@ class Permits:
         return await stop_data(self._session, self._session.full_name(name), why)
 
     async def confirm(
-        self, permit: str, *, outside_agreement: bool = False, comment: str = "", accept: Sequence[str] = ()
+        self,
+        permit: str,
+        *,
+        version: int | None = None,
+        outside_agreement: bool = False,
+        comment: str = "",
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Accept a member's new keys, or consent that only the ledger shows, after confirmation.
 
         It also lifts the stop of a member, or a bar on automatic grants. With `[approvals] people = 2`, it takes effect
         after `approvals.confirm` by a second person. `comment` goes to the audit trail.
+
+        For a grant in force, it extends the grant to `version`, by default the latest. See docs/grants.md#versions.
 
         A grant without an agreement needs `outside_agreement` if you have signed one on its data set with its
         recipient. That also keeps such a grant that is already in force, so that the inbox no longer lists it.
@@ -218,7 +238,10 @@ class Permits:
         Raises:
             InvalidArgument: It doesn't wait for confirmation, or is a job or study, which must be approved again.
         """
-        prepared = await run_in_thread(lambda: self._prepare(permit, outside_agreement=outside_agreement))
+        if version is not None:
+            with accepting(accept):
+                version = await self._usable_number(permit, version)
+        prepared = await run_in_thread(lambda: self._prepare(permit, version, outside_agreement=outside_agreement))
         _require_role(prepared.permit.name)
         with accepting(accept), commenting(comment):
             if prepared.permit.name.kind is Kind.OFFER:
@@ -243,6 +266,18 @@ class Permits:
             permits = await run_in_thread(lambda: self._with_id(permit))
             return await run_in_thread(lambda: accept_findings(self._session, permits[0].name.id))
 
+    async def _usable_number(self, permit: str, number: int) -> int:
+        """For a grant in force, that of a retired version's replacement."""
+        # Imported lazily: it loads pyarrow.
+        from node.api.exclusions.publication import usable_numbers
+
+        details = await self.show(permit)
+        if (details["kind"], details["state"]) != ("grant", "active"):
+            return number
+        _require_role(Name(Kind.GRANT, details["id"]))
+        (usable,) = await usable_numbers(self._session, details["data"][0], [number], OrgId(details["recipients"][0]))
+        return usable
+
     @contextmanager
     def _view(self) -> Iterator[_View]:
         org = self._session.settings.org_id
@@ -250,7 +285,7 @@ class Permits:
             try:
                 committed = stack.enter_context(stored_ledger(self._folder))
                 state = PendingState(org, Digest(bytes(32)), committed, WithdrawalFiles(self._folder))
-                shown = Shown(org, state, journal_of(self._folder).read())
+                shown = Shown(org, state, journal_of(self._folder).read(), own_records(self._folder, org))
                 claims = claims_of(shown)
                 failure = UNREADABLE if claims is None else None
             except (OSError, *MALFORMED) as error:
@@ -262,7 +297,7 @@ class Permits:
                     failure = f"cannot tell what waits for confirmation: {error}"
             yield _View(self._folder, shown, policy_of(self._session.settings), claims or [], failure)
 
-    def _prepare(self, prefix: str, *, outside_agreement: bool) -> Confirmation:
+    def _prepare(self, prefix: str, version: int | None, *, outside_agreement: bool) -> Confirmation:
         with self._view() as view:
             item = view.find(prefix)[0]
             name = item.permit.name
@@ -298,6 +333,11 @@ class Permits:
                     exception_warnings(view.shown, grant.data[0], grant.orgs[0], outside_agreement=outside_agreement)
                     if permit is None:
                         return prepare(view.reach, grant, exceptions, view.claims)
+                if permit is None and (extension := review_extension(view.shown, grant, version)) is not None:
+                    number, review = extension
+                    entries: tuple[Entry, ...] = (review.entry(view.shown.journal, name),)
+                    described = effective_permit(view.shown.journal, grant)
+                    return prepare(view.reach, described, entries, view.claims, [review], number)
             if permit is None:
                 raise InvalidArgument(
                     Message.of(
@@ -306,7 +346,10 @@ class Permits:
                         state=item.state,
                     )
                 )
-            return prepare(view.reach, permit, tuple(confirmation(view.shown, permit)), view.claims)
+            if version is not None:
+                raise InvalidArgument(f"{label_of(name)} is no grant in force, so it cannot be extended to a version")
+            entries = tuple(confirmation(view.shown, permit))
+            return prepare(view.reach, permit, entries, view.claims, claim_reviews(view.shown, permit))
 
     def _with_id(self, prefix: str) -> builtins.list[Permit]:
         with self._view() as view:
@@ -330,10 +373,10 @@ class Permits:
             return any(item.state == "unconfirmed" and item.permit.name == name for item in view.items())
 
 
-def confirm_as_second(session: Session, permit: str) -> Outcome:
+def confirm_as_second(session: Session, permit: str, version: int | None) -> Outcome:
     """Repeat a first approver's confirmation. The sign-off refuses it if its content has changed. Blocks."""
     # If the first approval made no exception, it is another decision.
-    prepared = Permits(session)._prepare(permit, outside_agreement=True)
+    prepared = Permits(session)._prepare(permit, version, outside_agreement=True)
     return prepared.store(Folder(session.folder), session.settings.approvals.people)
 
 

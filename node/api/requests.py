@@ -8,15 +8,15 @@ from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
 from node.api.oversight.stopping import take_back
 from node.api.privacy import note_withheld_key
-from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import GrantReview, Request
 from node.app.authoring.files.checks.data import request_problems
 from node.app.folder.settings import Folder
 from node.app.text.grant_text import terms_rows
+from node.base.findings.acceptance import accepting
 from node.base.locks import waiting_for_lock
 from node.base.messages import Message
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.edge.rpc import DaemonUnreachable, Outcome, topics
 from node.ledger.contracts import access
 
@@ -140,13 +140,15 @@ class Requests:
         beneficiaries: Sequence[str] = (),
         outside_agreement: bool = False,
         comment: str = "",
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Grant a request for a data set of this member, within the limits of any agreement that covers it.
 
         A `download` or `train` grant lets the requester copy the raw data: it can fetch the data set and its key.
 
         Args:
-            versions: The versions to cover, by their numbers on the ledger. Defaults to all, including later ones.
+            versions: The versions to cover, by their numbers on the ledger. Defaults to the latest, and later ones
+                with no further column. A version that an opt-out has retired stands for its replacement.
             operations: Defaults to the requested ones. From protocol version 6, a `download` then includes `train`,
                 unless its agreement lacks that.
             until: The last day, in UTC, or the time at which the grant ends.
@@ -155,33 +157,41 @@ class Requests:
             outside_agreement: Bind the grant to no agreement, so that no agreement limits or ends it. Once you have
                 signed an agreement on the data set with the requester, a grant that none in force covers needs this.
             comment: Goes to this member's audit trail.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Raises:
             InvalidArgument: The terms exceed the request or its agreement, or the data set was removed.
+            FindingError: The data is registered for another purpose, or the recipient would get more than its columns.
         """
         # Imported lazily: the small client has no ledger.
-        from node.api.reviews.grant import GrantOptions, review_grant
+        from node.api.reviews.grant import GrantOptions, parse_versions, require_unchanged, review_grant
 
         session = self._session
         details = await self.get(request)
+        if versions:
+            # Imported lazily: it loads pyarrow.
+            from node.api.exclusions.publication import usable_numbers
+
+            with accepting(accept):
+                named = parse_versions(versions)
+                versions = await usable_numbers(session, details["data"], named, OrgId(details["requester"]))
         options = GrantOptions(versions, operations, until, beneficiaries, outside_agreement)
         review, call = await run_in_thread(lambda: review_grant(session, details, options))
         terms = review["terms"]
         if beneficiaries:
             await session.require_members(terms["beneficiaries"] or ())
-        await warn_of_source_purposes(session, details["data"], [details["purpose"]])
         action = "grant this request outside any agreement" if outside_agreement else "grant this request"
-        self._confirm_and_get_id(
-            {**details, "agreement": terms["agreement"]},
-            action,
-            *terms_rows(terms),
-            ("effect", review["effect"]),
-            warnings=review["warnings"],
-        )
-        # An agreement may have been signed while the question was open.
-        await run_in_thread(lambda: review_grant(session, details, options))
         method = "grant-terms" if isinstance(call, access.GrantOnTerms) else "grant"
-        with commenting(comment):
+        with accepting(accept), commenting(comment):
+            self._confirm_and_get_id(
+                {**details, "agreement": terms["agreement"]},
+                action,
+                *terms_rows(terms),
+                ("effect", review["effect"]),
+                warnings=review["warnings"],
+            )
+            current, _ = await run_in_thread(lambda: review_grant(session, details, options))
+            require_unchanged(details["data"], terms, current["terms"])
             outcome = await session.submit("access", method, call)
         if any(parse_operation(name) in access.ROW_OPERATIONS for name in terms["operations"]):
             await note_withheld_key(session, details["data"], details["requester"])

@@ -4,19 +4,20 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
-from node.api.oversight.stopping import end_access, former_holder_notes, shown_to
+from node.api.oversight.stopping import end_access, former_holder_notes
 from node.api.privacy import note_withheld_key
 from node.api.requests import BARS_AUTOMATIC
-from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Arrival
 from node.app.folder.commitments import SALT_BYTES, commit_file, keep
 from node.app.folder.settings import Folder
+from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.edge.rpc import Outcome, topics
@@ -39,31 +40,30 @@ class Sharing:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    async def authorize(self, name: str, to: str, *, outside_agreement: bool = False) -> Outcome:
+    async def authorize(
+        self, name: str, to: str, *, outside_agreement: bool = False, accept: Sequence[str] = ()
+    ) -> Outcome:
         """Let the organisation `to` fetch one of this member's data sets for any use, without a request.
+
+        That covers the latest version, and later ones with no further column. Any use is more than the data set's
+        purpose, so the first authorization needs `purpose-differs` in `accept`. See docs/findings.md.
 
         No agreement limits or ends an authorization. So it needs `outside_agreement` once you have signed an
         agreement on the data set with `to`.
         """
         # Imported lazily: the small client has no ledger.
-        from node.api.reviews.grant import exception_warnings
+        from node.api.reviews.grant import require_unchanged, review_authorization
 
         session = self._session
         call = Authorize(session.full_name(name), parse_org(to))
-
-        def warnings() -> list[str]:
-            with shown_to(session) as shown:
-                return exception_warnings(shown, call.data, call.recipient, outside_agreement=outside_agreement)
-
-        await warn_of_source_purposes(session, call.data, ["any purpose"])
+        review = partial(review_authorization, session, call, outside_agreement=outside_agreement)
         # The ledger's file may be empty until the daemon answers.
         await session.client.query(topics.MEMBERSHIP)
-        effect = f"This shares the raw data: {to} can fetch all versions, including later ones, for any use."
-        rows = (("data", call.data), ("authorised organisation", call.recipient), ("effect", effect))
-        session.confirm(Question(rows, notes=tuple(await run_in_thread(warnings)), parties=(call.recipient,)))
-        # An agreement may have been signed while the question was open.
-        await run_in_thread(warnings)
-        outcome = await session.submit("sharing", "authorize", call)
+        with accepting(accept):
+            question = await run_in_thread(review)
+            session.confirm(question)
+            require_unchanged(call.data, question.rows, (await run_in_thread(review)).rows)
+            outcome = await session.submit("sharing", "authorize", call)
         await note_withheld_key(self._session, call.data, call.recipient)
         return outcome
 

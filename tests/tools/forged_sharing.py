@@ -16,7 +16,7 @@ from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.agreements import Operation
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.forgery import forging, refusal
-from tests.tools.sharing import PURPOSE, add_rows, say
+from tests.tools.sharing import PURPOSE, add_rows, held_vault, say
 
 DATA, PUBLIC = "west/patients", "west/public"
 SHARING = ("access", "agreements", "privacy", "replicas", "rules", "sharing")
@@ -82,7 +82,7 @@ class Owner:
         return not has_permit and "revoked" in await self.refusal(request, org, version=version)
 
     def shown(self):
-        return Shown("west", self.west.up.store.state, self.west.up.journal.read())
+        return Shown("west", self.west.up.store.state, self.west.up.journal.read(), held_vault(self.west).records)
 
     def unconfirmed(self):
         return [permit.name.kind for permit in unconfirmed(self.shown())]

@@ -66,7 +66,7 @@ async def make_conversion(session: Session, source: str, options: ConversionOpti
         converted, table, kept, labelled = await run_in_thread(lambda: _convert(session, rows, options))
         content = await run_in_thread(lambda: as_parquet(table, new.name))
         new = replace(new, label=new.label or version.label or new.name, purpose=new.purpose or version.purpose)
-        for note in await run_in_thread(lambda: source_notes(session, [version], new)):
+        for note in await run_in_thread(lambda: source_notes(session, [version])):
             session.report(note)
         require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
         ancestors = ancestors_of(Folder(session.folder), version, kept, labelled)

@@ -15,10 +15,8 @@ from node.api.session import Session, no_progress, run_in_thread
 from node.app.consent.datasets.derived_schemas import DerivedSchema, SourceSchemas
 from node.app.consent.datasets.deriving import ancestors_of, locked, require_derivable
 from node.app.consent.datasets.lineage import lineage_of, record_sources, record_version
-from node.app.consent.datasets.purposes import source_purposes
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
-from node.app.text.purposes import SourcePurpose, source_warnings
 from node.base.messages import Message
 from node.base.spellings import match_names
 from node.base.types import Digest
@@ -136,13 +134,10 @@ def _first_publishes_linkage(vault: Vault, name: str, ancestors: Sequence[Ancest
     return not vault.records.numbers(name) or vault.records.version(name).transaction is None
 
 
-def source_notes(session: Session, sources: Sequence[Version], new: NewVersion) -> list[str]:
-    """The findings about the sources that have another purpose, or are out of date themselves. Blocks."""
+def source_notes(session: Session, sources: Sequence[Version]) -> list[str]:
+    """The findings about the sources that are out of date themselves. Blocks."""
     derivations = read_derivations(session)
-    purposes = [SourcePurpose(source.data, source.purpose) for source in sources]
-    purposes += [each for source in sources for each in source_purposes(derivations.folder, derivations.org, source)]
-    outdated = [finding for source in sources for finding in derivations.findings(source.data)]
-    return [*source_warnings(new.name, purposes, new.purpose), *outdated]
+    return [finding for source in sources for finding in derivations.findings(source.data)]
 
 
 def stored_rows(vault: Vault, version: Version) -> int:

@@ -91,7 +91,7 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
                 )
         content = await run_in_thread(lambda: as_parquet(joined.table, name))
         new = replace(new, label=new.label or versions[0].label or name, purpose=new.purpose or versions[0].purpose)
-        for warning in await run_in_thread(lambda: source_notes(session, versions, new)):
+        for warning in await run_in_thread(lambda: source_notes(session, versions)):
             session.report(warning)
         require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
         ancestors = [

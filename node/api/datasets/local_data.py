@@ -76,6 +76,26 @@ def is_data_set(session: Session, data: Path | str) -> bool:
     return _names_data_set(session, Path(data)) and not os.path.exists(session.folder / data)
 
 
+def registered_purpose(session: Session, data: Path | str | None) -> str:
+    """What a draft from `data` is for: the purpose of the data set, or of its grant. Empty for a file. Blocks."""
+    if data is None or not is_data_set(session, data):
+        return ""
+    # Imported lazily: they load the vault and the ledger.
+    from node.app.folder.stored_ledger import stored_ledger
+    from node.app.folder.vaults import latest_record
+    from node.ledger.contracts import access
+
+    folder = Folder(session.folder)
+    version = latest_record(folder, session.settings.org_id, session.full_name(Path(data).as_posix()))
+    if version is None:
+        return ""
+    if version.received is None:
+        return version.purpose
+    with stored_ledger(folder) as state:
+        grant = access.basis(state, version.received.basis)
+    return version.purpose if grant is None else grant.purpose or version.purpose
+
+
 def is_in_vault(session: Session, name: str) -> bool:
     """For `NAME` or `OWNER/NAME`. It doesn't open the vault, so that a mistyped path doesn't ask for the passphrase."""
     vault = Folder(session.folder).vault

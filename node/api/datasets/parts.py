@@ -11,7 +11,7 @@ from node.base.sandbox.data_folder import DataFolderError
 from node.edge.databases.scratch import ScratchFile
 from node.edge.storage import make_private_folder
 from node.edge.vault import SourceRefused, Stream
-from node.edge.vault.sources import table_columns
+from node.edge.vault.sources import inspect_table
 from node.tables import TableError, file_source
 from node.tables.parquet_parts import write_as_one_file
 
@@ -21,7 +21,7 @@ _STORED_COPY = Message.finding("stored-as-parquet", "the parts are stored as one
 @contextmanager
 def combined_parts(folder: Path, name: str, scratch: Path) -> Iterator[tuple[Stream, tuple[str, ...]]]:
     """Yield one Parquet file with the folder's rows, and notes. It stays encrypted. Raises `SourceRefused`."""
-    columns, notes = table_columns(folder, "parquet")
+    columns, notes, _ = inspect_table(folder, "parquet")
     make_private_folder(scratch)
     with ScratchFile(scratch) as file:
         buffered = io.BufferedWriter(file, 1 << 20)

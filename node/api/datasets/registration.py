@@ -11,18 +11,15 @@ from pathlib import Path
 from node.api.arguments import require_none
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.column_names import check_header, new_name_warnings
+from node.api.datasets.covering import covering_grants
 from node.api.datasets.versions import warn_of_outdated
 from node.api.errors import InvalidArgument
-from node.api.oversight.permit_notes import reach_of, remaining_access
-from node.api.oversight.stopping import shown_to
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
 from node.api.sharing import Sharing
 from node.api.tables import registered_schema
 from node.app.authoring.files.checks.data import description_problems
 from node.app.authoring.files.checks.values import name_problems
 from node.app.consent.datasets.exclusions import versions_among
-from node.app.consent.entries.access_rules import allows_version
-from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import registration
@@ -32,7 +29,6 @@ from node.base.parquet_folders import is_parquet_folder
 from node.base.read_hints import HEADER
 from node.base.table_formats import TABLE_KINDS, is_compressed
 from node.base.types import Digest, OrgId
-from node.core.permits import Permit
 from node.edge.rpc import Outcome
 from node.edge.vault import (
     Content,
@@ -46,7 +42,6 @@ from node.edge.vault import (
 from node.edge.vault.sources import WORKBOOK, kind_by_name
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.rules import DataFacts
 
 COMPRESSED_SINCE = 5
 """Earlier releases could fetch a compressed table, but neither read nor extract it."""
@@ -168,7 +163,7 @@ async def store_version(
         addition = filtering(vault, folder, new.name, content, is_derived=record_sources is not None)
         filtered = await run_in_thread(lambda: stack.enter_context(addition))
         elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
-        grants = await run_in_thread(lambda: covering_grants(session, new, filtered.content.kind))
+        grants = await run_in_thread(lambda: covering_grants(session, new, filtered.content))
         for note in (*filtered.notes, *elsewhere, *grants):
             session.report(note)
         if is_published:
@@ -180,24 +175,6 @@ async def store_version(
             await run_in_thread(record_sources)
         await run_in_thread(lambda: record_original(vault, folder, new.name, content))
         return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
-
-
-def covering_grants(session: Session, new: NewVersion, kind: str) -> list[str]:
-    """Who could get or use the new version, under the grants and rules in force."""
-    data = session.full_name(new.name)
-    reach = reach_of(session.folder)
-    with shown_to(session) as shown:
-        newest = sharing.data_set(view(shown.state, sharing.NAME), data)
-        number = 1 if newest is None else newest.number + 1
-        facts = DataFacts(new.name, shown.org, kind, new.label, new.purpose, new.schema or "", number)
-
-        def covers(grant: Permit) -> bool:
-            terms = permitted_terms(shown.journal, grant)
-            if terms.needs_ruling(number):
-                return allows_version(shown, grant, facts, reach.now_ms)
-            return terms.covers(number)
-
-        return list(remaining_access(reach, [data], covers))
 
 
 async def publish_version(session: Session, vault: Vault, version: Version, new: NewVersion) -> Outcome:

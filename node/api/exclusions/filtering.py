@@ -45,6 +45,7 @@ class Table:
     source: TableSource
     file_name: str
     columns: tuple[Column, ...]
+    extras: tuple[str, ...] | None
 
     def sha256(self) -> Digest:
         return _sha256(self.source)
@@ -67,7 +68,7 @@ def stored_table(vault: Vault, version: Version) -> Table:
     """A version, even if it is retired."""
     title = f"version {version.number} of {version.name}"
     source = TableSource(title, version.kind, version.plain_bytes, lambda: vault.inspect(version))
-    return Table(source, vault.files(version)[0].path, version.columns)
+    return Table(source, vault.files(version)[0].path, version.columns, version.extras)
 
 
 def stored_content(table: Table, file: BinaryIO) -> Stream:
@@ -77,7 +78,9 @@ def stored_content(table: Table, file: BinaryIO) -> Stream:
         file.seek(offset)
         return file.read(count)
 
-    return Stream(table.file_name, table.source.kind, table.columns, table.source.size_bytes, read_at)
+    return Stream(
+        table.file_name, table.source.kind, table.columns, table.source.size_bytes, read_at, extras=table.extras
+    )
 
 
 def merged_lists(lists: Iterable[IdList]) -> list[IdList]:
@@ -146,7 +149,7 @@ def filtering(
     if not records:
         yield Addition(content)
         return
-    table = Table(source_of(content), content.files[0].path, content.columns)
+    table = Table(source_of(content), content.files[0].path, content.columns, content.extras)
     if name not in records:
         # A derived version is made from sources that lack the persons, so it may equal one that was not searched.
         causes = ruled_out(vault, [content.plain_bytes], only_certain=is_derived)
@@ -209,7 +212,7 @@ def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matc
         # A copy is never compressed, because its size must not depend on the removed rows.
         suffix = plain_suffix(table.file_name) if copy.kind == table.source.kind else f".{copy.kind}"
         file_name = table_stem(table.file_name) + suffix
-        content = Stream(file_name, copy.kind, table.columns, copy.size_bytes, files[-1].read_at)
+        content = Stream(file_name, copy.kind, table.columns, copy.size_bytes, files[-1].read_at, extras=table.extras)
         yield Addition(content, (), add)
 
 

@@ -9,6 +9,7 @@ from node.api.oversight.permit_notes import consequences
 from node.api.oversight.permit_text import Row, limits_text, one_line, summary_of, summary_rows, term_rows
 from node.api.oversight.signing_off import sign
 from node.api.session import Question
+from node.app.consent.entries.sharing_review import SharingReview
 from node.app.consent.lifecycle.overview import Item, label_of, stop_of
 from node.app.consent.lifecycle.reach import Reach
 from node.app.consent.lifecycle.sign_off import SignOff
@@ -22,7 +23,7 @@ from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.messages import Message, edited
 from node.core.permits import Entry, Journal, Kind, Permit, Release
-from node.core.permits.slots import OutsideSlot
+from node.core.permits.slots import OutsideSlot, ScopeSlot
 from node.edge.rpc import Outcome
 from node.edge.rpc.actor import caller
 
@@ -43,17 +44,19 @@ class Confirmation:
     decision: Decision
     notes: tuple[str, ...]
     """What it may set off. The outcome repeats them, because `--yes` skips the question."""
+    findings: tuple[str, ...] = ()
 
     @property
     def question(self) -> Question:
         """The dashboard binds an answer to the question's text, so that includes the digest of the entries."""
         rows = (*self.decision.terms, ("digest", self.decision.content))
-        return Question(words="Confirm this permit?", notes=tuple(f"{label}: {text}" for label, text in rows))
+        notes = (*(f"{label}: {text}" for label, text in rows), *self.findings)
+        return Question(words="Confirm this permit?", notes=notes)
 
     def store(self, folder: Folder, people: int) -> Outcome:
         """Blocks. Raises `DaemonRefused`, `InvalidArgument`, `TrailUnwritable` or `OSError`."""
         sign_off = SignOff(folder, people)
-        if (pending := sign(sign_off, self.decision)) is not None:
+        if (pending := sign(sign_off, self.decision, self.findings)) is not None:
             return pending
         self._require_unchanged(journal_of(folder).read())
         fields = trail_fields(self.permit)
@@ -82,11 +85,25 @@ class Confirmation:
             )
 
 
-def prepare(reach: Reach, permit: Permit, entries: tuple[Entry, ...], claims: Sequence[Permit]) -> Confirmation:
-    """Describe the entries that confirm a permit. `claims` has everything that waits for confirmation."""
+def prepare(
+    reach: Reach,
+    permit: Permit,
+    entries: tuple[Entry, ...],
+    claims: Sequence[Permit],
+    reviews: Sequence[SharingReview] = (),
+    version: int | None = None,
+) -> Confirmation:
+    """Describe the entries that confirm a permit, or extend it to a `version`.
+
+    `reviews` are those of the scopes among them. `claims` has everything that waits for confirmation.
+    """
     journal = reach.journal
     content = _content(journal, entries)
     rows = _rows(reach, permit)
+    if version is not None:
+        later = "" if reviews[0].scope.last is not None else ", and later ones with no further column"
+        rows.append(("extension", f"It will also cover version {version}{later}."))
+    rows += [(f"columns of {review.data}", one_line(review.columns_text)) for review in reviews]
     brought = {entry.name: entry for entry in entries if isinstance(entry, Permit)}
     for name in permit.requires:
         required = brought.get(name) or journal.permit(name)
@@ -111,10 +128,15 @@ def prepare(reach: Reach, permit: Permit, entries: tuple[Entry, ...], claims: Se
         rows.append(("exception", OUTSIDE_AGREEMENT))
     notes = tuple(edited(note, one_line) for note in consequences(journal, permit, claims))
     rows += [("effect", note) for note in notes]
-    rows.append(("before you confirm", _ADVICE.get(permit.name.kind, _OTHER_ADVICE)))
+    if version is None:
+        rows.append(("before you confirm", _ADVICE.get(permit.name.kind, _OTHER_ADVICE)))
     title = f"confirmation of {label_of(permit.name)}"
-    decision = Decision(kind="permit", subject=permit.name.id, title=title, terms=tuple(rows), content=content)
-    return Confirmation(permit, entries, decision, notes)
+    arguments = {"version": version}
+    decision = Decision(
+        kind="permit", subject=permit.name.id, title=title, terms=tuple(rows), content=content, arguments=arguments
+    )
+    findings = tuple(finding for review in reviews for finding in review.findings)
+    return Confirmation(permit, entries, decision, notes, findings)
 
 
 def trail_fields(permit: Permit) -> dict[str, object]:
@@ -140,4 +162,6 @@ def _content(journal: Journal, entries: tuple[Entry, ...]) -> str:
     for entry in entries:
         if isinstance(entry, Permit):
             parts += [encode(entry), len(journal.history(entry.name)).to_bytes(8)]
+        elif isinstance(entry, Release) and ScopeSlot.parse(entry.slot):
+            parts.append(encode(entry))
     return digest("lepton/confirmation", *parts).hex()

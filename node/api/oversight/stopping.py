@@ -36,7 +36,7 @@ from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
-from node.app.folder.vaults import write_private
+from node.app.folder.vaults import own_records, write_private
 from node.base.codec import decode, encode
 from node.base.messages import Message, edited
 from node.base.types import Digest, OrgId, data_owner
@@ -66,7 +66,7 @@ def shown_to(session: Session) -> Iterator[Shown]:
         with suppress(OSError, *MALFORMED):
             committed = stack.enter_context(stored_ledger(folder))
             state = PendingState(org, Digest(bytes(32)), committed, WithdrawalFiles(folder))
-        yield Shown(org, state, journal_of(folder).read())
+        yield Shown(org, state, journal_of(folder).read(), own_records(folder, org))
 
 
 def locate(session: Session, data_sets: Collection[str]) -> Whereabouts:

@@ -4,12 +4,14 @@ from collections.abc import Sequence
 from itertools import product
 
 from node.api.errors import InvalidArgument
-from node.api.oversight.permit_text import one_line
+from node.api.oversight.permit_text import Row, one_line
 from node.api.oversight.stopping import shown_to
 from node.api.session import Session
+from node.app.consent.entries.grant_terms import agreed_basis
+from node.app.consent.entries.sharing_review import grant_review
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
-from node.base.types import Digest, data_owner
+from node.base.types import ZERO_DIGEST, Digest, data_owner
 from node.ledger.contracts import access, agreements, sharing
 from node.ledger.contracts.access.validation import is_granted
 from node.ledger.contracts.contract import view
@@ -47,17 +49,18 @@ def agreed_grants(session: Session, id_: Digest) -> list[access.GrantAgreed]:
     return calls
 
 
-def grant_rows(calls: Sequence[access.GrantAgreed]) -> list[tuple[str, str]]:
-    """What the prompt says about the grants."""
+def review_agreed(session: Session, calls: Sequence[access.GrantAgreed]) -> tuple[list[Row], list[str]]:
+    """What the prompt says about the grants, and their findings."""
+    with shown_to(session) as shown:
+        reviews = [grant_review(shown, agreed_basis(ZERO_DIGEST, call), call.granted) for call in calls]
     rows = []
-    for data in dict.fromkeys(call.data for call in calls):
-        of_data = [call for call in calls if call.data == data]
-        recipients = ", ".join(dict.fromkeys(call.recipient for call in of_data))
-        columns = one_line(", ".join(of_data[0].granted.columns or ()))
+    for data, review in {review.data: review for review in reviews}.items():
+        recipients = ", ".join(dict.fromkeys(call.recipient for call in calls if call.data == data))
+        columns = one_line(review.columns_text)
         rows.append((f"grants {data}", f"to {recipients}, in each version that has only these columns: {columns}"))
     if any(call.granted.releases_rows for call in calls):
         rows.append(("effect", "Once all parties have signed, the recipients can fetch the raw rows."))
-    return rows
+    return rows, [finding for review in reviews for finding in review.findings]
 
 
 def _columns(session: Session, state: Readable, terms: agreements.Terms, data: str) -> tuple[str, ...]:

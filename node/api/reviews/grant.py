@@ -8,22 +8,21 @@ from node.api.arguments import parse_operation, parse_org, parse_until
 from node.api.datasets.availability import is_removed
 from node.api.errors import InvalidArgument
 from node.api.oversight.stopping import shown_to
-from node.api.session import Session
+from node.api.session import Question, Session
 from node.app.consent.entries.agreement_limit import AgreementLimit
-from node.app.consent.entries.comparisons import comparison_risks
+from node.app.consent.entries.contents import version_contents
 from node.app.consent.entries.grant_terms import requested_terms
+from node.app.consent.entries.sharing_review import agreement_findings, grant_review
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.unpublished_terms import needs_terms, why_not_grantable
-from node.app.folder.settings import Folder
-from node.app.folder.vaults import stored_records
-from node.app.text.grant_text import OUTSIDE_AGREEMENT, grant_effect, terms_document
+from node.app.text.grant_text import OUTSIDE_AGREEMENT, grant_effect, terms_document, versions_text
 from node.app.text.timestamps import iso
 from node.base.messages import Message
-from node.base.types import Digest, OrgId
+from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.edge.rpc import Outcome
 from node.edge.rpc.data_shapes import GrantReview, Request, ReviewedVersion
 from node.ledger import protocol
-from node.ledger.contracts import access, sharing
+from node.ledger.contracts import access, agreements, sharing
 from node.ledger.contracts.access.permissions import refusal_of_agreement
 from node.ledger.contracts.access.validation import covering_agreement, same_requests
 from node.ledger.contracts.agreements import Operation
@@ -127,15 +126,42 @@ def review_grant(session: Session, request: Request, options: GrantOptions) -> t
             call = access.GrantOnTerms(basis.id, terms)
             if reason := why_not_grantable(state, call, _now(state)):
                 raise InvalidArgument(reason)
+        reviewed = grant_review(shown, basis, terms)
         if (agreement := access.agreement_terms(state, terms.agreement)) is not None:
             terms = terms.within(agreement, basis.data)
-        warnings += comparison_risks(shown, basis.data, basis.recipient, terms)
-        versions = _stored_versions(session, state, basis.data, terms)
+        warnings += reviewed.findings
+        versions = _stored_versions(shown, basis.data, terms)
     if missing := set(options.versions).difference(version["version"] for version in versions):
         raise InvalidArgument(f"version {min(missing)} of {basis.data} is not in your vault; choose another")
-    document = terms_document(terms)
+    document = terms_document(replace(terms, columns=reviewed.scope.columns))
     effect = grant_effect(basis.recipient, document)
     return {"request": request, "terms": document, "versions": versions, "effect": effect, "warnings": warnings}, call
+
+
+def review_authorization(session: Session, call: sharing.Authorize, *, outside_agreement: bool) -> Question:
+    """What the approver of an authorization reads. Raises `InvalidArgument`."""
+    basis = access.Basis(ZERO_DIGEST, call.data, call.recipient, None, "", None)
+    terms = access.unlimited_terms(basis)
+    with shown_to(session) as shown:
+        warnings = exception_warnings(shown, call.data, call.recipient, outside_agreement=outside_agreement)
+        reviewed = grant_review(shown, basis, terms)
+    versions = versions_text(terms_document(replace(terms, columns=reviewed.scope.columns)))
+    effect = f"This shares the raw data for any use: {call.recipient} can fetch {versions}."
+    rows = (("data", call.data), ("authorised organisation", call.recipient), ("effect", effect))
+    return Question(rows, notes=(*warnings, *reviewed.findings), parties=(call.recipient,))
+
+
+def signature_findings(session: Session, terms: agreements.Terms | Digest) -> tuple[str, ...]:
+    """What stops this member's signature of a draft, or of the agreement with this id."""
+    with shown_to(session) as shown:
+        signed = terms if isinstance(terms, agreements.Terms) else access.agreement_terms(shown.state, terms)
+        return () if signed is None else tuple(agreement_findings(shown, signed))
+
+
+def require_unchanged(data: str, before: object, after: object) -> None:
+    """A version or an agreement may have come while a question was open. Raises `InvalidArgument`."""
+    if before != after:
+        raise InvalidArgument(f"nothing was granted, because {data} has changed while you read the review; repeat it")
 
 
 def parse_operations(names: str | Sequence[str]) -> tuple[Operation, ...]:
@@ -157,7 +183,7 @@ def _chosen_terms(state: Readable, basis: access.Basis, options: GrantOptions) -
         agreement = access.agreement_terms(state, terms.agreement)
         terms = replace(terms, operations=access.grantable(terms.operations, agreement))
     if options.versions:
-        terms = replace(terms, versions=_parse_versions(options.versions))
+        terms = replace(terms, versions=parse_versions(options.versions))
     if options.until:
         terms = replace(terms, ends_ms=parse_until(options.until))
     if options.beneficiaries:
@@ -166,25 +192,26 @@ def _chosen_terms(state: Readable, basis: access.Basis, options: GrantOptions) -
     return terms
 
 
-def _parse_versions(versions: Sequence[int]) -> tuple[int, ...]:
+def parse_versions(versions: Sequence[int]) -> tuple[int, ...]:
+    """Ascending, and each once. Raises `InvalidArgument`."""
     if not isinstance(versions, Sequence) or any(type(number) is not int for number in versions):
         raise InvalidArgument(f"give the versions as a list of whole numbers, such as [2], not {versions!r}")
     return tuple(sorted(set(versions)))
 
 
-def _stored_versions(session: Session, state: Readable, data: str, terms: access.GrantTerms) -> list[ReviewedVersion]:
+def _stored_versions(shown: Shown, data: str, terms: access.GrantTerms) -> list[ReviewedVersion]:
     """Labels and columns come from the vault, so that the owner sees what each of the ledger's numbers stands for."""
-    records = {record.root: record for record in stored_records(Folder(session.folder), session.settings.org_id, data)}
+    records = shown.registered(data)
     return [
         {
             "version": version.number,
-            "label": records[version.commitment].label,
+            "label": records[version.number].label,
             "registered": iso(version.registered_ms),
-            "columns": [column.name for column in records[version.commitment].columns],
+            "columns": list(version_contents(records[version.number])),
             "covered": terms.covers(version.number),
         }
-        for version in sharing.versions(view(state, sharing.NAME), data)
-        if version.commitment in records
+        for version in sharing.versions(view(shown.state, sharing.NAME), data)
+        if version.number in records
     ]
 
 
@@ -197,8 +224,19 @@ def _is_granted_in_full(shown: Shown, id_: Digest, call: access.Ask) -> bool:
     if terms.ends_ms is not None or terms.beneficiaries is not None or access.unlisted_columns(terms, newest):
         # The requester may be asking for an extension.
         return False
+    if _was_refused(shown.state, id_, newest):
+        return False
     has_newest = terms.covers(newest.number) and not terms.needs_ruling(newest.number)
     return has_newest and set(call.operations) <= set(terms.operations)
+
+
+def _was_refused(state: Readable, id_: Digest, version: sharing.DataSet) -> bool:
+    """Only the owner knows a grant's scope. It leaves the key of a later version unissued if that is outside."""
+    entries = view(state, access.NAME)
+    request = access.store.request(entries, id_)
+    if request is None or version.registered_ms <= request.changed_ms:
+        return False
+    return entries.get(access.store.due_key(request.data, id_, version.number)) is not None
 
 
 def _listed(names: str | Sequence[str]) -> Sequence[str]:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from node.api.errors import InvalidArgument
-from node.api.reviews.data import chosen_version, latest_version
+from node.api.reviews.data import chosen_version, latest_version, other_purposes
 from node.api.reviews.job import job_review
 from node.api.reviews.linkage import linkage_review
 from node.api.reviews.study import study_review
@@ -81,7 +81,9 @@ async def confirm_job(
     # An upload is a `Path` in a temporary folder, which means nothing to the approver.
     data = ChosenData(file.name if isinstance(file, Path) else file)
     if data_set:
-        data = await latest_version(session, data_set)
+        latest = await latest_version(session, data_set)
+        findings = await run_in_thread(lambda: other_purposes(session, latest, job["purpose"]))
+        data = replace(latest, notes=tuple(findings))
     if data.fetched:
         name = session.full_name(data_set)
         warnings = await session.client.call(Calls.review_grants, bytes.fromhex(job["id"]), name, basis)

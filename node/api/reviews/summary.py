@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from node.api.session import WHO_SEES, Review
-from node.app.text.purposes import SourcePurpose, is_same_purpose, source_warnings
 from node.base.findings.declaration import Outcome
 from node.base.messages import Message, is_warning
 from node.base.types import data_owner
@@ -22,9 +21,6 @@ class ChosenData:
     name: str
     """A file, or a data set as `owner/name`."""
     version: int | None = None
-    purposes: tuple[str, ...] = ()
-    """What this version, and the data set's latest, were registered for."""
-    sources: tuple[SourcePurpose, ...] = ()
     notes: tuple[str, ...] = ()
     fetched: tuple[str, ...] = ()
     """The other members' data sets whose rows it has."""
@@ -60,7 +56,7 @@ def build_review(
         answers.risk,
     )
     summary = tuple((label, Message(" ").join(parts)) for label, parts in zip(LABELS, texts, strict=True))
-    distinct = dict.fromkeys(filter(None, (*_data_warnings(work["purpose"], data), *notes)))
+    distinct = dict.fromkeys(filter(None, (*(data.notes if data else ()), *notes)))
     # A long list of an amendment's changes must not push the explicit warnings out of sight.
     warnings = sorted((note for note in distinct if not _is_routine(note)), key=lambda note: not is_warning(note))
     routine = [("", note) for note in distinct if _is_routine(note)]
@@ -121,20 +117,3 @@ def _retention(work: Mapping[str, Any]) -> str:
             date=date,
         )
     return Message.note("review-kept", "The others keep the results indefinitely.")
-
-
-def _data_warnings(purpose: str, data: ChosenData | None) -> list[str]:
-    if data is None:
-        return []
-    own = [
-        Message.finding(
-            "purpose-differs",
-            "{data} is registered for “{registered}”, but would be used for “{purpose}”.",
-            data=data.name,
-            registered=registered,
-            purpose=purpose,
-        )
-        for registered in data.purposes
-        if registered and not is_same_purpose(registered, purpose)
-    ]
-    return [*own, *source_warnings(data.name, data.sources, purpose), *data.notes]

@@ -12,7 +12,6 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, accepted, run_in_thread
 from node.api.shapes import Study, StudyReview
 from node.api.study.choice import naming_study, plan_of
-from node.base.findings.acceptance import ACCEPTED, stop_message, unaccepted
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
 from node.edge.rpc import Outcome
@@ -25,21 +24,13 @@ async def submit_approval(
     session: Session, details: Study, approval: AbstractAsyncContextManager[Prepared], *, allow_without_me: bool
 ) -> Outcome:
     """Confirm and submit a `prepared_approval`. Raises `DaemonRefused` with all problems and unaccepted findings."""
-    from node.api.reviews.data import chosen_version
     from node.api.reviews.questions import confirm_study
-    from node.api.reviews.study import study_review
 
     async with approval as (review, submit):
         if not review["problems"]:
             await confirm_study(session, details, review, allow_without_me=allow_without_me)
             return accepted(await submit())
-        lines = list(review["problems"])
-        # A resumption names its data as NAME@NUMBER.
-        data = await chosen_version(session, review["data"].partition("@")[0], review.get("version"))
-        # The daemon's problems have its own findings. These are about the data set's purpose and sources.
-        if findings := unaccepted(study_review(details, data).warnings, ACCEPTED.get()):
-            lines.append(stop_message(findings))
-        raise refusal_error(await naming_study(session, Message("\n").join(lines), details["id"]))
+        raise refusal_error(await naming_study(session, Message("\n").join(review["problems"]), details["id"]))
 
 
 @asynccontextmanager

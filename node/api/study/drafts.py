@@ -10,7 +10,7 @@ from node.analytics.data.draft import Draft, require_epsilon
 from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.names import closest
 from node.api.datasets.column_names import check_draft_header
-from node.api.datasets.local_data import find_data
+from node.api.datasets.local_data import find_data, registered_purpose
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Catalog, CatalogEntry
@@ -69,6 +69,7 @@ async def draft_study(
             await run_in_thread(lambda: check_draft_header(session, request.table, path, request.read_as))
             draft = await run_in_thread(lambda: _from_table(path, request))
         subject = table_stem(path.name)
+        purpose = _valid_purpose(await run_in_thread(lambda: registered_purpose(session, request.table)))
     require_accepted(draft.notes)
     study = new_study(request.name or f"Study of {subject}", draft, owners, request.analysts, today, purpose)
     protocol = await session.known_protocol()
@@ -110,10 +111,18 @@ def _from_catalog(data_sets: Sequence[CatalogEntry], request: DraftRequest) -> D
 
 
 def _shared_purpose(data_sets: Sequence[CatalogEntry]) -> str:
-    """Any other purpose would make each owner's review warn."""
-    first, *others = (entry["purpose"].strip() for entry in data_sets)
-    is_valid = first.isprintable() and 0 < len(first) <= PURPOSE_CHARACTERS_MAX
-    return first if is_valid and all(is_same_purpose(first, other) for other in others) else DEFAULT_PURPOSE
+    """Any other purpose would stop each owner's approval."""
+    first, *others = (entry["purpose"] for entry in data_sets)
+    if all(is_same_purpose(first, other) for other in others):
+        return _valid_purpose(first)
+    return DEFAULT_PURPOSE
+
+
+def _valid_purpose(registered: str) -> str:
+    purpose = registered.strip()
+    if purpose.isprintable() and 0 < len(purpose) <= PURPOSE_CHARACTERS_MAX:
+        return purpose
+    return DEFAULT_PURPOSE
 
 
 async def _named_data_sets(read_catalog: ReadCatalog, name: str) -> list[CatalogEntry]:

@@ -8,9 +8,14 @@ from pathlib import Path
 
 from node.app.consent.datasets.exclusions import is_rewritten
 from node.app.consent.datasets.fetched import covers, grants_for_data
+from node.app.consent.datasets.file_status import versions_in
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.outdated import Derivations, stale_copies
 from node.app.consent.datasets.status import Action, Statuses
+from node.app.consent.entries.purposes import purpose_findings
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.store import journal_of
+from node.app.folder.commitments import FileCommitment
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
@@ -87,6 +92,16 @@ class DataChooser:
         if is_new_private and {VISIBLE_ROWS, ALL_ROWS}.isdisjoint(read_as) and self._is_workbook(data):
             return (*read_as, VISIBLE_ROWS)
         return read_as
+
+    def purpose_notes(self, data: FileCommitment | SelectedDataSet, purpose: str) -> list[str]:
+        """The findings for a version, or for the versions of which a file is a copy. Blocking. Raises `OSError`."""
+        vault = self._vault()
+        shown = Shown(self._org, self._state, journal_of(self._folder).read(), vault.records)
+        if isinstance(data, SelectedDataSet):
+            versions = [version for version in shown.stored(data.data) if version.number == data.number]
+        else:
+            versions = versions_in(vault, self.file(data.path))
+        return purpose_findings(shown, versions, purpose)
 
     def outdated_notes(self, data: SelectedDataSet, *, is_approved: bool) -> list[str]:
         """The finding for a join or a copy that is out of date. A version that `is_approved` already may be kept."""

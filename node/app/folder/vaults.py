@@ -73,6 +73,11 @@ def records_of(folder: Folder, org: OrgId, owner: str) -> Records:
     return Records(folder.vault, OrgId(owner), write_private, is_received=owner != org)
 
 
+def own_records(folder: Folder, org: OrgId) -> Records:
+    """The records of the member's own data sets. Needs no key."""
+    return records_of(folder, org, org)
+
+
 def write_private(path: Path, content: bytes) -> None:
     """Replace a private file. Raises `OSError`."""
     write_atomically(path, content, mode=PRIVATE_MODE)

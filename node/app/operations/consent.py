@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.app.operations.arguments import Accept, Id, Text
+from node.app.operations.arguments import Accept, Id, Number, Text
 from node.app.operations.roles import APPROVER, Rule
 from node.app.operations.row import Method, Operation, Read
 
@@ -80,10 +80,10 @@ ROWS: Final = (
         APPROVER,
         "records",
         Method(
-            "Accept new keys, or consent that only the ledger shows.",
+            "Accept new keys or consent that only the ledger shows, or extend a grant to a version.",
             "Outcome",
             {"permit": Id},
-            {"outside_agreement": bool, "comment": Text, "accept": Accept},
+            {"version": Number, "outside_agreement": bool, "comment": Text, "accept": Accept},
         ),
         has_form=True,
         commands=("permit confirm",),

@@ -26,6 +26,7 @@ _GRANT_TERMS = {
     "beneficiaries": Texts,
     "outside_agreement": bool,
 }
+_SIGNING = {**_DOCUMENT, "accept": Accept}
 
 _AGREEMENTS: Final = (
     Operation(
@@ -50,7 +51,7 @@ _AGREEMENTS: Final = (
             "Publish and sign an agreement.",
             "Outcome",
             {"title": Text, "until": Text, **dict.fromkeys(("parties", "data", "purposes", "operations"), Texts)},
-            {"conditions": Text, "versions": _VERSIONS, "recipients": Texts, "beneficiaries": Texts, **_DOCUMENT},
+            {"conditions": Text, "versions": _VERSIONS, "recipients": Texts, "beneficiaries": Texts, **_SIGNING},
         ),
         form=Form(optional=_DOCUMENT_FILE, extends_http=True),
         is_two_person=True,
@@ -60,7 +61,7 @@ _AGREEMENTS: Final = (
         "agreements.sign",
         ADMIN,
         "ledger",
-        Method("Sign an agreement.", "Outcome", _AGREEMENT, {"grant": bool, "comment": Text, **_DOCUMENT}),
+        Method("Sign an agreement.", "Outcome", _AGREEMENT, {"grant": bool, "comment": Text, **_SIGNING}),
         form=Form(optional=_DOCUMENT_FILE, extends_http=True),
         is_two_person=True,
         commands=("agreement sign",),
@@ -122,7 +123,7 @@ _REQUESTS: Final = (
         "requests.grant",
         ADMIN,
         "ledger",
-        Method("Grant a request.", "Outcome", _REQUEST, {**_GRANT_TERMS, "comment": Text}),
+        Method("Grant a request.", "Outcome", _REQUEST, {**_GRANT_TERMS, "comment": Text, "accept": Accept}),
         has_form=True,
         is_two_person=True,
         commands=("data grant",),
@@ -154,7 +155,7 @@ _SHARING: Final = (
             "Let a member fetch a data set for any use, without a request.",
             "Outcome",
             _AUTHORIZATION,
-            {"outside_agreement": bool},
+            {"outside_agreement": bool, "accept": Accept},
         ),
         has_form=True,
         is_two_person=True,

@@ -54,14 +54,20 @@ def grant_effect(recipient: str, terms: GrantTerms) -> str:
 def versions_text(terms: GrantTerms) -> str:
     """Such as `only version 2`."""
     if columns := terms.get("columns"):
-        return f"{_numbers_text(terms)}, if they have only these columns: {', '.join(columns)}"
+        return f"{_numbers_text(terms)}, with no other columns than: {', '.join(columns)}"
+    if terms["versions"] is None and terms["ruled"] is None:
+        return f"{_numbers_text(terms)} with no further column"
     return _numbers_text(terms)
 
 
 def _numbers_text(terms: GrantTerms) -> str:
     limit = terms["versions"]
     if terms["ruled"] is None:
-        return "all versions, including later ones" if limit is None else f"only {_numbered(limit)}"
+        return (
+            "the latest version at the time of the grant, and later ones"
+            if limit is None
+            else f"only {_numbered(limit)}"
+        )
     others = "any version" if limit is None else f"any of {_numbered(limit)}"
     allowed = [number for number in terms["ruled"] if limit is None or number in limit]
     if not allowed:

@@ -45,13 +45,30 @@ DECLARED: Final = (
     Declaration("trail-incomplete", Outcome.INFORMS, "The audit trail is damaged, or does not cover a period."),
     Declaration(
         "purpose-differs",
-        Outcome.INFORMS,
-        "A data set is registered for another purpose than that of the job or study.",
+        Outcome.STOPS,
+        "A data set, or one whose rows it has, is registered for another purpose. An acceptance lasts for that data "
+        "set and purpose.",
     ),
     Declaration(
-        "source-purpose-differs",
-        Outcome.INFORMS,
-        "A data set has rows of a source that is registered for another purpose.",
+        "file-has-more",
+        Outcome.STOPS,
+        "A recipient would get a file that has more than its columns: an unnamed index, lines outside the table, or "
+        "metadata. Add a copy from `data convert`.",
+    ),
+    Declaration(
+        "shows-who-left",
+        Outcome.STOPS,
+        "The recipient has fetched the version that an opt-out has replaced, so it could see who has opted out.",
+    ),
+    Declaration(
+        "version-uninspected",
+        Outcome.REFUSES,
+        "The daemon has yet to read a version that an earlier release has stored. Try again.",
+    ),
+    Declaration(
+        "version-not-covered",
+        Outcome.REPAIRS,
+        "A new version has a further column or another purpose, so an existing grant or rule doesn't cover it.",
     ),
     Declaration(
         "outside-agreement", Outcome.INFORMS, "You chose to give access outside your agreements with the recipient."

@@ -11,6 +11,7 @@ from node.api.agreements import agreement_rows
 from node.api.cited_documents import file_sha256, new_salt, require_cited, salted_digest
 from node.base.messages import Message
 from node.cli.basics import (
+    Accept,
     CommandError,
     Json,
     WithDerived,
@@ -72,7 +73,7 @@ def draft(
         list[str] | None,
         typer.Option(
             help="Cover only this version: NUMBER, or NAME@NUMBER if there are several data sets. May be repeated. "
-            "By default, all versions are covered, including future ones."
+            "By default, each grant under it decides, as without an agreement."
         ),
     ] = None,
     recipient: Annotated[
@@ -88,6 +89,7 @@ def draft(
         typer.Option(help="Cite this file, such as a contract with prices. Only its salted digest is published."),
     ] = None,
     salt: Salt = "",
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -120,6 +122,7 @@ def draft(
             beneficiaries=beneficiary or (),
             document_sha256=sha256,
             salt=salt,
+            accept=accept or (),
         ),
         yes=yes,
         json=json,
@@ -151,6 +154,7 @@ def sign(
         ),
     ] = False,
     comment: Comment = "",
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -165,7 +169,7 @@ def sign(
     publish(
         context.obj,
         lambda member: member.agreements.sign(
-            agreement, grant=grant, comment=comment, document_sha256=sha256, salt=salt
+            agreement, grant=grant, comment=comment, document_sha256=sha256, salt=salt, accept=accept or ()
         ),
         yes=yes,
         json=json,

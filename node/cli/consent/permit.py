@@ -108,6 +108,9 @@ def stop_data(
 def confirm(
     context: typer.Context,
     permit: PermitId,
+    version: Annotated[
+        int | None, typer.Option(help="The version to which a grant is extended. Default: the latest.")
+    ] = None,
     outside_agreement: OutsideAgreement = False,
     comment: Comment = "",
     accept: Accept = None,
@@ -120,13 +123,15 @@ def confirm(
     the stop of a member, and the bar on automatic grants after a revocation. With --outside-agreement, it keeps a grant
     that your inbox lists as outside your agreements.
 
+    For a grant in force, it adds a version that the grant does not cover, such as one with a further column.
+
     Example: lepton permit confirm 7c01
     """
     done = f"Confirmed permit {permit[:12]}."
     publish(
         context.obj,
         lambda member: member.permits.confirm(
-            permit, outside_agreement=outside_agreement, comment=comment, accept=accept or ()
+            permit, version=version, outside_agreement=outside_agreement, comment=comment, accept=accept or ()
         ),
         yes=yes,
         json=json,

@@ -9,7 +9,7 @@ import typer
 
 from node.api.shapes import DataGrant, GrantReview, ListedDataSet, Request
 from node.app.text.grant_text import grant_effect, terms_rows, versions_text
-from node.cli.basics import Json, WithDerived, Yes, console, print_json, print_table, print_text, suggest
+from node.cli.basics import Accept, Json, WithDerived, Yes, console, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, OutsideAgreement, call_member, publish
 from node.cli.daemon import print_truncation_hint
 
@@ -88,7 +88,10 @@ def grant(
     request: RequestId,
     version: Annotated[
         list[int] | None,
-        typer.Option(help="Cover only this version. Repeat it for several. Default: all, including later ones."),
+        typer.Option(
+            help="Cover only this version. Repeat it for several. Default: the latest, and later ones with no "
+            "further column."
+        ),
     ] = None,
     operation: Annotated[
         list[str] | None,
@@ -107,6 +110,7 @@ def grant(
     ] = None,
     outside_agreement: OutsideAgreement = False,
     comment: Comment = "",
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -128,7 +132,9 @@ def grant(
         version = _ask_versions(call_member(context.obj, lambda member: member.requests.review(request, **options)))
     outcome = publish(
         context.obj,
-        lambda member: member.requests.grant(request, versions=version or (), comment=comment, **options),
+        lambda member: member.requests.grant(
+            request, versions=version or (), comment=comment, accept=accept or (), **options
+        ),
         yes=yes,
         json=json,
         done=f"Granted request {request[:8]}.",
@@ -189,18 +195,20 @@ def authorize(
     name: Name,
     to: Recipient,
     outside_agreement: OutsideAgreement = False,
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
     """Give an organisation access without a request.
 
-    It can then fetch the data set for any use.
+    It can then fetch the latest version, and later ones with no further column, for any use. That is more than the
+    data set's purpose, so you must accept it once.
 
-    Example: lepton data authorize patients --to budapest
+    Example: lepton data authorize patients --to budapest --accept purpose-differs
     """
     publish(
         context.obj,
-        lambda member: member.sharing.authorize(name, to, outside_agreement=outside_agreement),
+        lambda member: member.sharing.authorize(name, to, outside_agreement=outside_agreement, accept=accept or ()),
         yes=yes,
         json=json,
         done=f"Authorised {to} to fetch {name}.",
@@ -249,20 +257,20 @@ def share(
 
 
 def _ask_versions(review: GrantReview) -> list[int]:
-    """Let the owner choose among the versions. An empty list sets no limit."""
+    """Let the owner choose among the versions. An empty list keeps the default."""
     choices = {str(version["version"]): version for version in review["versions"] if version["covered"]}
     if not choices:
         return []
     rows = [(number, each["registered"], each["label"], ", ".join(each["columns"])) for number, each in choices.items()]
     print_table(f"versions of {review['request']['data']}", ["version", "added", "label", "columns"], rows)
-    print_text(f"Without a further limit, the grant covers {versions_text(review['terms'])}.")
+    print_text(f"By default, the grant covers {versions_text(review['terms'])}.")
     while True:
-        answer = typer.prompt("Versions to grant (numbers, or all)", default="all").lower().replace(",", " ").split()
-        if answer == ["all"]:
+        answer = typer.prompt("Versions to grant (numbers)", default="default").lower().replace(",", " ").split()
+        if answer == ["default"]:
             return []
         if answer and all(number in choices for number in answer):
             return [int(number) for number in answer]
-        print_text(f"Type all, or some of: {', '.join(choices)}")
+        print_text(f"Type default, or some of: {', '.join(choices)}")
 
 
 def _print_decision(request: Request) -> None:

@@ -16,7 +16,7 @@ class GrantTerms(TypedDict):
     ruled: list[int] | None
     """For a rule's grant, the versions that the rule has allowed. The owner runs it again for any other."""
     columns: list[str] | None
-    """For a grant without a request: it covers only the versions that have no other columns."""
+    """It covers only the versions that have no others. Unless the grant is by signature, only its owner knows them."""
 
 
 class Request(TypedDict):

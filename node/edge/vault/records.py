@@ -78,12 +78,14 @@ class Version:
     copy_of: Digest | None = None
     """Set in the replacement of a version that was not the latest: the fingerprint of the version that it stands for.
 
-    Such a replacement is never registered.
+    Such a replacement is registered only if a grant names it.
     """
     is_derived: bool = False
     """Lets a vault that is older than the data set recognize it, when a replica brings it back."""
     position: int = 0
     """With `copy_of`, that version's number. It is 0 in the study copies of release 0.7.0."""
+    extras: tuple[str, ...] | None = None
+    """What the file holds besides its columns, such as an unnamed index; None until it has been inspected."""
 
     @property
     def order(self) -> tuple[int, int]:
@@ -388,6 +390,7 @@ def _from_json(owner: OrgId, name: str, number: int, content: dict[str, Any], di
         transaction=None if content["transaction"] is None else raw("transaction"),
         is_derived=bool(content.get("is_derived")),
         position=int(content.get("position", 0)),
+        extras=None if content.get("extras") is None else tuple(map(str, content["extras"])),
         copy_of=None if content.get("copy_of") is None else Digest(raw("copy_of")),
         received=None
         if received is None

@@ -49,6 +49,8 @@ class Source:
     columns: tuple[Column, ...]
     notes: tuple[str, ...] = ()
     """Assumptions made while parsing the file, to show to the owner."""
+    extras: tuple[str, ...] | None = ()
+    """What the file holds besides its columns, such as an unnamed index; None if it was not inspected."""
 
     @property
     def plain_bytes(self) -> int:
@@ -97,18 +99,18 @@ def open_source(path: Path) -> Source:
         size = path.stat().st_size
         if size == 0:
             raise SourceRefused(f"{path} is empty")
-        columns, notes = (_npz_columns(path), ()) if kind == "npz" else table_columns(path, kind)
+        columns, notes, extras = (_npz_columns(path), (), ()) if kind == "npz" else inspect_table(path, kind)
     except OSError as error:
         raise SourceRefused(f"cannot read {path}: {error.strerror or error}") from error
     if not 0 < len(columns) <= COLUMNS_MAX:
         raise SourceRefused(f"{path} has {len(columns)} columns or arrays; it must have 1 to {COLUMNS_MAX}")
-    return Source(path, kind, (_source_file(path.name, size),), columns, notes)
+    return Source(path, kind, (_source_file(path.name, size),), columns, notes, extras)
 
 
 def unparsed_source(path: Path) -> Source:
     """A file with an extension in `KINDS`, whatever it contains. Raises `SourceRefused`, `OSError`."""
     kind = KINDS[plain_suffix(path.name).lower()]
-    return Source(path, kind, (_source_file(path.name, path.stat().st_size),), ())
+    return Source(path, kind, (_source_file(path.name, path.stat().st_size),), (), extras=None)
 
 
 def kind_by_name(name: str) -> str | None:
@@ -137,11 +139,12 @@ def _source_file(path: str, size_bytes: int) -> SourceFile:
     return SourceFile(path, size_bytes)
 
 
-def table_columns(path: Path, kind: str) -> tuple[tuple[Column, ...], tuple[str, ...]]:
-    """Return (columns, notes). Reads all rows, because the columns' types are published permanently."""
+def inspect_table(path: Path, kind: str) -> tuple[tuple[Column, ...], tuple[str, ...], tuple[str, ...]]:
+    """Return (columns, notes, extras). Reads all rows, because the columns' types are published permanently."""
     # Imported here, because the daemon does not need this package.
     from node.tables import TableError, file_source, open_rows
     from node.tables.compressed import is_gzip
+    from node.tables.extras import extras_of
 
     try:
         source = file_source(path)
@@ -150,13 +153,14 @@ def table_columns(path: Path, kind: str) -> tuple[tuple[Column, ...], tuple[str,
         if kind == "csv" and not is_compressed(path.name) and is_gzip(source):
             raise SourceRefused(f"{path} is compressed: rename it to {path.name}.gz")
         rows = open_rows(source)
+        extras = () if source.parts else extras_of(source, rows)
     except TableError as error:
         raise SourceRefused(str(error)) from error
     if rows.broken is not None:
         raise SourceRefused(f"{path}, row {rows.broken.row}: {rows.broken.reason}")
     if not rows.count:
         raise SourceRefused(f"{path} has a header but no rows")
-    return tuple(Column(name, type_) for name, type_ in rows.types.items()), rows.notes
+    return tuple(Column(name, type_) for name, type_ in rows.types.items()), rows.notes, extras
 
 
 def _npz_columns(path: Path) -> tuple[Column, ...]:

@@ -21,6 +21,9 @@ class Content(Protocol):
     def columns(self) -> tuple[Column, ...]: ...
 
     @property
+    def extras(self) -> tuple[str, ...] | None: ...
+
+    @property
     def plain_bytes(self) -> int: ...
 
     def read_into(self, next_buffer: Callable[[], memoryview]) -> Iterator[int]: ...
@@ -40,6 +43,8 @@ class Stream:
     """The workbook or folder that it was converted from."""
     has_inferred_types: bool = False
     """Whether that conversion chose each column's type and notation from all its cells."""
+    extras: tuple[str, ...] | None = ()
+    """Those of `Source`. A table that Lepton has written has none, but a copy of a file has that file's."""
 
     @property
     def files(self) -> tuple[SourceFile, ...]:

@@ -201,12 +201,13 @@ class Vault:
         progress: Progress = lambda count: None,
         origin: bytes | None = None,
         copy_of: Version | None = None,
+        is_repeat: bool = False,
     ) -> Version:
         """Encrypt and store a new version.
 
         `origin` says how a snapshot of changing data was made, and is stored encrypted. Such data may return to an
         earlier state, so only the newest version counts as a duplicate, and then gets this origin. With `copy_of`,
-        the new version takes that one's position, and is never a duplicate.
+        the new version takes that one's position, and is never a duplicate. Nor is one that `is_repeat`.
 
         Raises `DuplicateVersion` if a version has exactly the same data, `SourceRefused`, `VaultError`, `OSError`.
         """
@@ -221,7 +222,7 @@ class Vault:
                 # Other versions may depend on the stored credentials, so a typo must not replace them.
                 chunks.check_writable()
                 self._credentials.keep(url)
-            return self._add(source, name, label, purpose, now_ms, chunks, progress, origin, copy_of)
+            return self._add(source, name, label, purpose, now_ms, chunks, progress, origin, copy_of, is_repeat)
 
     def _add(
         self,
@@ -234,6 +235,7 @@ class Vault:
         progress: Progress,
         origin: bytes | None,
         copy_of: Version | None,
+        is_repeat: bool,
     ) -> Version:
         # If a record is damaged, its chunks are unknown, so nothing may be deleted.
         with suppress(VersionDamaged):
@@ -247,7 +249,7 @@ class Vault:
         writer = VersionWriter(AESGCM(key), self._secret(), data, id_, chunks, journal, compresses=compresses)
         try:
             fingerprint = writer.write(source, progress)
-            if copy_of is None:
+            if copy_of is None and not is_repeat:
                 self._reject_duplicate(name, fingerprint, origin)
             writer.finish(source.files)
             version = Version(
@@ -271,6 +273,7 @@ class Vault:
                 copy_of=None if copy_of is None else copy_of.copy_of or copy_of.root,
                 position=0 if copy_of is None else copy_of.order[0],
                 is_derived=name in self.derived,
+                extras=source.extras,
             )
             self._keep_origin(version, origin)
             self.records.keep(version)

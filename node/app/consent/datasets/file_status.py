@@ -5,6 +5,7 @@ Recognizing them needs the vault's key. Functions block, and raise `OSError`.
 
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from node.app.consent.datasets.copies import Entry, entries_of, find_copy
@@ -26,6 +27,18 @@ def file_status(
         return all_of(_objections(statuses, vault, path, entries, charged, advice))
     except (DataFolderError, VaultError) as error:
         return DataStatus(Condition.PAUSED, f"cannot compare the data with the vault's data sets: {error}")
+
+
+def versions_in(vault: Vault, path: Path) -> list[Version]:
+    """This member's versions of which a file or folder has a copy. Raises `DataFolderError` too."""
+    entries = entries_of(path)
+    contained = []
+    for version in vault.records.history():
+        # What cannot be read is not recognized.
+        with suppress(VaultError):
+            if isinstance(version, Version) and version.purpose and _contains(path, entries, version, vault):
+                contained.append(version)
+    return contained
 
 
 def _objections(

@@ -3,12 +3,15 @@
 Only the request comes from the ledger. The rule, agreement, counts, budget and time are the owner's own.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
 
+from node.app.authoring.files.rules.mistakes import allowed_purposes
 from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.grant_terms import permitted_terms, requested_terms, stated_terms
+from node.app.consent.entries.purposes import purpose_findings
+from node.app.consent.entries.scopes import scopes_of
 from node.app.consent.entries.shown import RuleOptions, Shown
 from node.app.consent.entries.version_numbers import new_pins, pinned_version
 from node.base.codec import decode, encode
@@ -40,6 +43,10 @@ def granted_by_rule(shown: Shown, basis: access.Basis, latest: Version, now_ms: 
     asked = requested_terms(shown.state, basis, now_ms)
     if asked.agreement is None and AgreementLimit(shown).applies(basis.data, basis.recipient):
         return
+    if not rule_covers(journal, rule, latest, basis.purpose):
+        return
+    if asked.agreement is None and not serves_purpose(shown, rule, latest, basis.purpose):
+        return
     # The ledger adds training to a download if the rule allows that.
     claimed = access.widest_first((*asked.operations, *shown.grant_terms(basis).operations))
     counts = own_counts(journal, basis.data, basis.recipient)
@@ -54,18 +61,8 @@ def granted_by_rule(shown: Shown, basis: access.Basis, latest: Version, now_ms: 
     yield from counted(journal, GRANTS, basis.id, basis)
 
 
-def extended_by_rule(
-    shown: Shown,
-    id_: Digest,
-    number: int,
-    fetch: Digest | None,
-    stored: Callable[[str], Iterable[Version]],
-    now_ms: int,
-) -> Iterator[Entry]:
-    """A rule's grant with a further version, if the rule in force allows that now.
-
-    `fetch` is the one that needs the version, and `stored` returns the vault's records of a data set.
-    """
+def extended_by_rule(shown: Shown, id_: Digest, number: int, fetch: Digest | None, now_ms: int) -> Iterator[Entry]:
+    """A rule's grant with a further version, if the rule in force allows that now. `fetch` needs the version."""
     journal = shown.journal
     grant = journal.permit(Name.of(Kind.GRANT, id_))
     if grant is None or gate.why_ended(journal, grant.name, now_ms):
@@ -76,12 +73,22 @@ def extended_by_rule(
     basis = decode(access.Basis, grant.terms)
     ruled = set(terms.ruled or ())
     if not grant.options:
-        ruled.update(_originally_ruled(shown, grant, stored(basis.data)))
-    data = _stored_facts(shown, basis.data, number, stored(basis.data))
-    if data is not None and allows_version(shown, grant, data, now_ms, fetch):
+        ruled.update(_originally_ruled(shown, grant, shown.stored(basis.data)))
+    if _allows_stored(shown, grant, number, now_ms, fetch):
         ruled.add(number)
     if number in ruled:
         yield replace(grant, options=encode(replace(terms, ruled=tuple(sorted(ruled)))))
+
+
+def rule_covers(journal: Journal, rule: Permit, version: Version, purpose: str) -> bool:
+    """Whether the rule's approver saw all that a version has."""
+    return any(scope.covers(journal, version, purpose) for scope in scopes_of(journal, rule.name, version.data))
+
+
+def serves_purpose(shown: Shown, rule: Permit, version: Version, purpose: str) -> bool:
+    """A rule accepts nothing by itself. But its approver has accepted the purposes that it names."""
+    is_named = purpose in allowed_purposes(decode(rules.RuleSet, rule.terms))
+    return is_named or not purpose_findings(shown, [version], purpose)
 
 
 def allows_version(
@@ -210,16 +217,19 @@ def _originally_ruled(shown: Shown, grant: Permit, stored: Iterable[Version]) ->
             yield number
 
 
-def _stored_facts(shown: Shown, data: str, number: int, stored: Iterable[Version]) -> rules.DataFacts | None:
-    """What conditions read about a version. None if the vault lacks it, or the ledger has changed its record."""
-    version = pinned_version(shown, data, number)
-    if version is None or version.description is None:
-        return None
+def _allows_stored(shown: Shown, grant: Permit, number: int, now_ms: int, fetch: Digest | None) -> bool:
+    """False if the vault lacks the version, or the ledger has changed its record."""
+    basis = decode(access.Basis, grant.terms)
+    rule = _deciding_rule(shown, basis)
+    version = pinned_version(shown, basis.data, number)
+    if rule is None or version is None or version.description is None:
+        return False
+    record = next((each for each in shown.stored(basis.data) if each.root == version.commitment), None)
+    if record is None or not rule_covers(shown.journal, rule, record, basis.purpose):
+        return False
     schema = version.description.schema or ""
-    for record in stored:
-        if record.root == version.commitment:
-            return rules.DataFacts(record.name, shown.org, record.kind, record.label, record.purpose, schema, number)
-    return None
+    facts = rules.DataFacts(record.name, shown.org, record.kind, record.label, record.purpose, schema, number)
+    return rule_allows_version(shown, rule, grant, facts, now_ms, fetch)
 
 
 def _earlier_counts(journal: Journal, basis: access.Basis, fetch: Digest | None) -> rules.Counts:

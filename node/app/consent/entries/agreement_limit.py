@@ -1,5 +1,7 @@
 """Once an owner has signed an agreement on a data set, its other parties get new access only under one in force.
 
+That includes its copies, and the data sets that are derived from it.
+
 Drafting is signing. The limit outlasts the agreement, because an expiry or a withdrawal must not widen access. Only a
 person can grant outside it, which the journal records. The ledger's agreements count beside the journal's, because
 they can only restrict, and a restored journal may lack some.
@@ -47,14 +49,16 @@ class AgreementLimit:
         signed = self._agreements(data, org)
         if not signed:
             return None
-        id_ = max(signed, key=lambda id_: (self._relevance(id_, now_ms), signed[id_].expires_ms))
+        id_ = max(
+            signed, key=lambda id_: (data in signed[id_].data, self._relevance(id_, now_ms), signed[id_].expires_ms)
+        )
         return Message.error(
             "agreement-needed",
             "{org} gets {data} only under an agreement in force, but agreement {id} {state}",
             org=org,
             data=data,
             id=id_.hex()[:8],
-            state=self._state(id_, org, now_ms),
+            state=self._state(id_, data, org, now_ms),
         )
 
     def why_closed(self, data: str, org: OrgId, now_ms: int) -> str | None:
@@ -62,7 +66,7 @@ class AgreementLimit:
         for id_, terms in self._agreements(data, org).items():
             record = self._records.get(id_)
             is_in_force = record is not None and agreements.why_not_in_force(record, time_ms=now_ms) is None
-            if is_in_force and org in (terms.recipients or terms.parties):
+            if is_in_force and data in terms.data and org in (terms.recipients or terms.parties):
                 return None
         return self.explanation(data, org, now_ms)
 
@@ -71,15 +75,36 @@ class AgreementLimit:
         return dict(all_agreements(self._shown.state))
 
     def _agreements(self, data: str, org: OrgId) -> dict[Digest, agreements.Terms]:
-        """Those on the data set that its owner has signed, and to which the member is a party."""
-        signed = {}
-        for id_, record in self._records.items():
-            if data in record.terms.data and data_owner(data) not in record.missing:
-                signed[id_] = record.terms
+        """Those on the data set's rows that its owner has signed, and to which the member is a party."""
+        signed = {id_: each.terms for id_, each in self._records.items() if data_owner(data) not in each.missing}
         for permit in self._shown.journal.permits(Kind.AGREEMENT, stopped=True):
-            if data in permit.data:
-                signed[id_in(permit.name.subject)] = decode(agreements.Terms, permit.terms)
-        return {id_: terms for id_, terms in signed.items() if org in terms.parties}
+            signed[id_in(permit.name.subject)] = decode(agreements.Terms, permit.terms)
+        with_member = {id_: terms for id_, terms in signed.items() if org in terms.parties}
+        if not with_member:
+            return {}
+        origins = self._origins(data)
+        return {id_: terms for id_, terms in with_member.items() if not origins.isdisjoint(terms.data)}
+
+    def _origins(self, data: str) -> set[str]:
+        """The data set, and its owner's others whose rows it has: as a copy, by derivation, or both."""
+        origins: set[str] = set()
+        pending = {data}
+        while pending:
+            origins |= pending
+            sources = {each.data for name in pending for each in self._shown.journal.lineage.origins(name)}
+            contents = {content for name in pending for content in self._contents.get(name, ())}
+            copies = {name for name, own in self._contents.items() if own & contents}
+            pending = {name for name in sources | copies if data_owner(name) == data_owner(data)} - origins
+        return origins
+
+    @cached_property
+    def _contents(self) -> dict[str, set[bytes]]:
+        """The keyed hashes of each data set's versions, even of removed ones."""
+        contents: dict[str, set[bytes]] = {}
+        for version in [] if self._shown.records is None else self._shown.records.history():
+            if version.fingerprint:
+                contents.setdefault(f"{self._shown.org}/{version.name}", set()).add(version.fingerprint)
+        return contents
 
     def _relevance(self, id_: Digest, now_ms: int) -> int:
         """An agreement that lacks only a signature has the easiest remedy, and one that has ended the hardest."""
@@ -88,10 +113,16 @@ class AgreementLimit:
             return 0
         return 2 if record.missing else 1
 
-    def _state(self, id_: Digest, org: OrgId, now_ms: int) -> str:
+    def _state(self, id_: Digest, data: str, org: OrgId, now_ms: int) -> str:
         record = self._records.get(id_)
         if record is None:
             return Message.note("agreement-unlisted", "is not on the ledger. Draft it again.")
+        if data not in record.terms.data:
+            return Message.note(
+                "agreement-has-other-data",
+                "names only other data sets with the same rows: {names}. Draft one that names this one.",
+                names=", ".join(sorted(self._origins(data).intersection(record.terms.data))),
+            )
         if record.withdrawn is not None:
             return Message.note(
                 "agreement-was-withdrawn", "was withdrawn by {org}. Draft a new one.", org=record.withdrawn.org

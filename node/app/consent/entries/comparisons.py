@@ -1,42 +1,41 @@
 """Finds the replacements that a recipient could compare with a version that it has, and so learn who has opted out."""
 
 from node.app.consent.entries.shown import Shown
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind
 from node.core.permits.slots import DownloadSlot
-from node.ledger.contracts import access, sharing
+from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 
 
-def comparable_versions(shown: Shown, data: str, org: OrgId) -> dict[int, int]:
-    """By the ledger's number of each usable replacement that `org` lacks, that of a predecessor whose key it got."""
+def held_predecessor(shown: Shown, data: str, org: OrgId, root: Digest) -> int | None:
+    """The ledger's number of a retired version that this one replaces, and whose key `org` got.
+
+    None if there is none, or if `org` already has these rows without the excluded persons.
+    """
     lineage = shown.journal.lineage
-    versions = list(sharing.versions(view(shown.state, sharing.NAME), data))
-    replacements = [each for each in versions if lineage.replacement(each.commitment) is not None]
-    if not replacements:
-        return {}
+    if lineage.replacement(root) is None:
+        return None
     sent = _keys_sent(shown, data, org)
-    held: dict[Digest, int] = {
-        lineage.original(each.commitment): each.number for each in versions if each.number in sent
-    }
-    comparable = {}
-    for version in replacements:
-        original = lineage.original(version.commitment)
-        if original in held and version.number not in sent and lineage.retired_by(version.commitment) is None:
-            comparable[version.number] = held[original]
-    return comparable
-
-
-def comparison_risks(shown: Shown, data: str, org: OrgId, terms: access.GrantTerms) -> list[str]:
-    """What an approver accepts by granting on these terms."""
-    if not terms.releases_rows:
-        return []
-    return [
-        f"{org} has fetched version {earlier}, which version {number} replaces. Comparing the two shows exactly who "
-        "has opted out."
-        for number, earlier in comparable_versions(shown, data, org).items()
-        if terms.covers(number)
+    held = [
+        version
+        for version in sharing.versions(view(shown.state, sharing.NAME), data)
+        if version.number in sent and lineage.original(version.commitment) == lineage.original(root)
     ]
+    if not held or any(lineage.retired_by(version.commitment) is None for version in held):
+        return None
+    return held[-1].number
+
+
+def comparison_finding(org: OrgId, held: int) -> str:
+    """For the replacement of a `held_predecessor`."""
+    return Message.finding(
+        "shows-who-left",
+        "{org} has fetched version {held}. Comparing it with its replacement shows exactly who has opted out.",
+        org=org,
+        held=held,
+    )
 
 
 def _keys_sent(shown: Shown, data: str, org: OrgId) -> set[int]:

@@ -2,7 +2,9 @@
 
 from dataclasses import replace
 
+from node.app.consent.entries.scopes import covered_columns
 from node.base.codec import decode, encode
+from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name, Permit
 from node.ledger.contracts import access, agreements
 from node.ledger.contracts.access.validation import covering_agreement
@@ -32,11 +34,17 @@ def permitted_terms(journal: Journal, permit: Permit) -> access.GrantTerms:
     return terms.within(decode(agreements.Terms, agreement.terms), permit.data[0])
 
 
-def effective_permit(journal: Journal, permit: Permit) -> Permit:
-    """A permit as people should see it: a grant has its agreement's limits and end. Don't store the result."""
-    if permit.name.kind is not Kind.GRANT or not permit.terms or not permit.requires:
-        return permit
+def described_terms(journal: Journal, permit: Permit) -> access.GrantTerms:
+    """The `permitted_terms` as people should see them, with the columns of the permit's scopes."""
     terms = permitted_terms(journal, permit)
+    return replace(terms, columns=covered_columns(journal, permit.name, permit.data[0]) or terms.columns)
+
+
+def effective_permit(journal: Journal, permit: Permit) -> Permit:
+    """A permit as people should see it: a grant has its columns, and its agreement's limits. Don't store the result."""
+    if permit.name.kind is not Kind.GRANT or not permit.terms:
+        return permit
+    terms = described_terms(journal, permit)
     return replace(permit, options=encode(terms), expires_ms=terms.ends_ms)
 
 
@@ -44,6 +52,19 @@ def own_terms(journal: Journal, grant: bytes) -> access.GrantTerms | None:
     """The `permitted_terms` of the grant with this id, even if it has ended; None if it never had a permit."""
     permit = journal.last(Name.of(Kind.GRANT, grant))
     return None if permit is None else permitted_terms(journal, permit)
+
+
+def own_description(journal: Journal, grant: bytes) -> access.GrantTerms | None:
+    """Like `own_terms`, for the `described_terms`."""
+    permit = journal.last(Name.of(Kind.GRANT, grant))
+    return None if permit is None else described_terms(journal, permit)
+
+
+def agreed_basis(id_: Digest, call: access.GrantAgreed) -> access.Basis:
+    """A grant by signature as the request that the ledger stores under this id."""
+    terms = call.granted
+    widest = terms.operations[0] if terms.operations else None
+    return access.Basis(id_, call.data, call.recipient, widest, call.purpose, terms.agreement)
 
 
 def requested_terms(state: Readable, basis: access.Basis, now_ms: int) -> access.GrantTerms:

@@ -4,6 +4,7 @@ These are claims. One counts only once it is in the journal.
 """
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -13,6 +14,8 @@ from node.app.consent.entries.task_lenders import ANY_LENDER, NAMED_LENDERS, len
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, data_owner
 from node.core.permits import Journal, Kind, Name, Permit
+from node.edge.vault import VaultError, Version
+from node.edge.vault.records import Records
 from node.ledger.contracts import access, agreements, membership, privacy, replicas, rules, sharing, studies, tasks
 from node.ledger.contracts.access.rule_decisions import data_facts
 from node.ledger.contracts.contract import view
@@ -50,6 +53,27 @@ class Shown:
     org: OrgId
     state: Readable
     journal: Journal
+    records: Records | None = None
+    """Those of this member's own data sets. Without them, a new permit covers no version."""
+
+    def stored(self, data: str) -> list[Version]:
+        """The readable versions of one of this member's data sets, latest last. Raises `OSError`."""
+        if self.records is None or data_owner(data) != self.org:
+            return []
+        versions, _ = self.records.look(data.partition("/")[2])
+        return sorted(versions, key=lambda version: version.order)
+
+    def latest(self, data: str) -> Version | None:
+        """The last of them, without reading the others."""
+        if self.records is not None and data_owner(data) == self.org:
+            with suppress(VaultError):
+                return self.records.version(data.partition("/")[2])
+        return None
+
+    def registered(self, data: str) -> dict[int, Version]:
+        """Those that the ledger lists too, by its numbers, latest last. Raises `OSError`."""
+        numbers = {each.commitment: each.number for each in sharing.versions(view(self.state, sharing.NAME), data)}
+        return {numbers[version.root]: version for version in self.stored(data) if version.root in numbers}
 
     def missing(self, claims: Iterable[Permit]) -> Iterator[Permit]:
         """Those that the journal lacks, or has with other terms."""
@@ -63,7 +87,7 @@ class Shown:
         name = Name.of(Kind.GRANT, basis.id)
         earlier = self.journal.last(name)
         if terms is None and earlier is not None and earlier.options and earlier.terms == encode(basis):
-            # Confirming a stopped grant must not lift the limits that the ledger lacks.
+            # The journal may have limits that the ledger lacks.
             terms = stated_terms(earlier)
         terms = terms or self.grant_terms(basis)
         use = "any use" if basis.operation is None else ", ".join(access.operation_names(terms.operations))

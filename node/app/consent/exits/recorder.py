@@ -21,6 +21,7 @@ from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.consent.lifecycle.withdrawals import Withdrawal, missed_permits, stops_of, withdrawal_of
 from node.app.folder.settings import Folder
+from node.app.folder.vaults import own_records
 from node.base.ports import Clock
 from node.base.types import OrgId, Signature, Transaction, TransactionBody
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop, gate
@@ -116,7 +117,8 @@ class Recorder:
         if permits is None:
             return []
         call = payload_of(body.contract, body.method, body.payload)
-        return list(permits(Shown(self.org, after, journal), transaction.id, call))
+        shown = Shown(self.org, after, journal, own_records(self.folder, self.org))
+        return list(permits(shown, transaction.id, call))
 
     def _require_usable_files(self, journal: Journal, bodies: Sequence[TransactionBody]) -> None:
         """Refuse a proposal whose files or initial model may not leave, before it has become public.

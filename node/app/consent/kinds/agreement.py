@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from node.app.consent.entries.sharing_review import agreement_findings
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.kinds import remains
 from node.app.consent.kinds.inbox_item import InboxItem
@@ -92,14 +93,18 @@ def _waits_for(agreement: agreements.Agreement, org: OrgId, now_ms: int) -> bool
 
 
 def _draft_consent(shown: Shown, call: agreements.Terms) -> Consent:
-    return Consent("agreement", f"new agreement ({call.title})", _consent_rows(call))
+    return _consent(shown, f"new agreement ({call.title})", call)
 
 
 def _sign_consent(shown: Shown, call: agreements.Sign) -> Consent:
     record = agreements.agreement(view(shown.state, agreements.NAME), call.agreement)
     if record is None:
         return Consent("agreement", titled("agreement", call.agreement, ""))
-    return Consent("agreement", titled("agreement", call.agreement, record.terms.title), _consent_rows(record.terms))
+    return _consent(shown, titled("agreement", call.agreement, record.terms.title), record.terms)
+
+
+def _consent(shown: Shown, title: str, terms: agreements.Terms) -> Consent:
+    return Consent("agreement", title, _consent_rows(terms), tuple(agreement_findings(shown, terms)))
 
 
 def _consent_rows(terms: agreements.Terms) -> tuple[Row, ...]:

@@ -1,11 +1,12 @@
 """What an approver of a grant reads, and the entries that the grant then gets in the journal."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from node.app.consent.entries.access_rules import GRANTS, counted
 from node.app.consent.entries.agreement_limit import AgreementLimit
-from node.app.consent.entries.comparisons import comparison_risks
-from node.app.consent.entries.grant_terms import requested_terms
+from node.app.consent.entries.grant_terms import agreed_basis, requested_terms
+from node.app.consent.entries.sharing_review import grant_review
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.unpublished_terms import decided_terms
 from node.app.consent.entries.version_numbers import new_pins
@@ -23,26 +24,27 @@ def grant_consent(shown: Shown, call: access.Grant) -> Consent:
     basis = access.basis(shown.state, call.request)
     if basis is None or basis.operation is None:
         return Consent("grant", title)
-    return Consent("grant", title, _consent_rows(shown, basis, _terms_of_call(shown, basis, call)))
+    return _consent("grant", title, shown, basis, _terms_of_call(shown, basis, call))
 
 
 def agreed_consent(shown: Shown, call: access.GrantAgreed) -> Consent:
     """What the approver of a grant by signature decides."""
-    basis = access.Basis(ZERO_DIGEST, call.data, call.recipient, None, call.purpose, call.granted.agreement)
-    return Consent("authorization", f"access for {call.recipient}", _consent_rows(shown, basis, call.granted))
+    basis = agreed_basis(ZERO_DIGEST, call)
+    return _consent("authorization", f"access for {call.recipient}", shown, basis, call.granted)
 
 
-def _consent_rows(shown: Shown, basis: access.Basis, terms: access.GrantTerms) -> tuple[Row, ...]:
+def _consent(kind: str, title: str, shown: Shown, basis: access.Basis, terms: access.GrantTerms) -> Consent:
+    review = grant_review(shown, basis, terms)
     if (agreement := access.agreement_terms(shown.state, terms.agreement)) is not None:
         terms = terms.within(agreement, basis.data)
-    document = terms_document(terms)
+    document = terms_document(replace(terms, columns=review.scope.columns))
     use = f"{', '.join(document['operations'])} by {basis.recipient}"
     _, *limits = terms_rows(document)
-    risks = (("warning", risk) for risk in comparison_risks(shown, basis.data, basis.recipient, terms))
-    rows = (("data", basis.data), ("use", use), ("purpose", basis.purpose), *limits, *risks)
-    if document["agreement"] is not None:
-        return (*rows, ("agreement", document["agreement"]))
-    return (*rows, ("agreement", "none"), *_exception_rows(shown, basis.data, basis.recipient))
+    rows = [("data", basis.data), ("use", use), ("purpose", basis.purpose or "any"), *limits]
+    rows.append(("agreement", document["agreement"] or "none"))
+    if document["agreement"] is None:
+        rows += _exception_rows(shown, basis.data, basis.recipient)
+    return Consent(kind, title, tuple(rows), review.findings)
 
 
 def _exception_rows(shown: Shown, data: str, org: OrgId) -> Iterator[Row]:
@@ -65,28 +67,26 @@ def granted(after: Shown, id_: Digest, call: access.Grant) -> Iterator[Entry]:
 
 def granted_as_agreed(after: Shown, id_: Digest, call: access.GrantAgreed) -> Iterator[Entry]:
     """The entries for a grant by signature."""
-    terms = call.granted
-    basis = access.Basis(id_, call.data, call.recipient, terms.operations[0], call.purpose, terms.agreement)
-    return _grant_entries(after, basis, terms)
+    return _grant_entries(after, agreed_basis(id_, call), call.granted)
 
 
 def _grant_entries(after: Shown, basis: access.Basis, terms: access.GrantTerms) -> Iterator[Entry]:
     permit = after.grant(basis, terms)
     yield from new_pins(after, basis.data)
     yield permit
+    yield grant_review(after, basis, terms).entry(after.journal, permit.name)
     yield from AgreementLimit(after).exceptions(permit)
-    yield from counted(after.journal, GRANTS, basis.id, basis)
+    if basis.operation is not None:
+        yield from counted(after.journal, GRANTS, basis.id, basis)
 
 
 def authorization_consent(shown: Shown, call: sharing.Authorize) -> Consent:
     """What the approver of an authorization decides."""
-    effect = f"{call.recipient} can fetch all versions, including later ones, for any use."
-    rows = (("data", call.data), ("effect", effect), *_exception_rows(shown, call.data, call.recipient))
-    return Consent("authorization", f"access for {call.recipient}", rows)
+    basis = access.Basis(ZERO_DIGEST, call.data, call.recipient, None, "", None)
+    return _consent("authorization", f"access for {call.recipient}", shown, basis, access.unlimited_terms(basis))
 
 
 def authorized(after: Shown, id_: Digest, call: sharing.Authorize) -> Iterator[Entry]:
     """The entries for an authorization."""
-    permit = after.grant(access.Basis(id_, call.data, call.recipient, None, "", None))
-    yield permit
-    yield from AgreementLimit(after).exceptions(permit)
+    basis = access.Basis(id_, call.data, call.recipient, None, "", None)
+    return _grant_entries(after, basis, access.unlimited_terms(basis))

@@ -41,6 +41,8 @@ class Consent(NamedTuple):
     """For the approval of a proposal, the name of its `Kind` in lower case."""
     title: str
     terms: tuple[Row, ...] = ()
+    findings: tuple[str, ...] = ()
+    """What each approver must accept."""
 
 
 class Target(NamedTuple):

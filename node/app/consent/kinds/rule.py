@@ -5,6 +5,7 @@ from dataclasses import asdict, replace
 
 from node.app.consent.entries import declines
 from node.app.consent.entries.access_rules import admits, grants_nothing, rule_in_force
+from node.app.consent.entries.sharing_review import rule_reviews
 from node.app.consent.entries.shown import RuleOptions, Shown, id_in
 from node.app.consent.entries.stops import family_names, new_stops
 from node.app.consent.kinds.interface import ON_LEDGER, Local, Unilateral
@@ -118,13 +119,16 @@ def _consent(shown: Shown, call: rules.Deploy | rules.Upgrade) -> Consent | None
         return None
     from_height = call.from_height if isinstance(call, rules.Upgrade) else 0
     messages = [*(line.words for line in call.rules.lines), call.rules.otherwise.words]
+    reviews = list(rule_reviews(shown, call.rules))
     rows = [
         ("data", ", ".join(call.rules.data)),
+        *((f"columns of {review.data}", review.columns_text) for review in reviews),
         *_rule_rows(call.rules, from_height),
         ("messages", " | ".join(filter(None, messages))),
     ]
     terms = tuple((label, text) for label, text in rows if text)
-    return Consent("contract", f"access contract {call.rules.name}", terms)
+    findings = tuple(finding for review in reviews for finding in review.findings)
+    return Consent("contract", f"access contract {call.rules.name}", terms, findings)
 
 
 def _deployed(after: Shown, id_: Digest, call: rules.Deploy | rules.Upgrade) -> Iterator[Entry]:
@@ -142,6 +146,7 @@ def _deployed(after: Shown, id_: Digest, call: rules.Deploy | rules.Upgrade) -> 
     if is_planned:
         permit = replace(permit, title=f"{permit.title}, scheduled for height {version.from_height:,}")
     yield permit
+    yield from (review.entry(after.journal, permit.name) for review in rule_reviews(after, call.rules))
 
 
 def _has_rules(journal: Journal) -> bool:

@@ -24,18 +24,19 @@ from node.ledger.contracts import access, privacy, rules, studies, training
 _PROPOSED: Final = {kind.name.lower(): kind for kind, declared in KINDS.items() if declared.is_proposed}
 
 
-def decision_of(shown: Shown, contract: str, method: str, payload: bytes) -> Decision | None:
-    """None if the call lets no data be used or leave."""
+def decision_of(shown: Shown, contract: str, method: str, payload: bytes) -> tuple[Decision, tuple[str, ...]] | None:
+    """The decision and its findings. None if the call lets no data be used or leave."""
     describe = method_of(contract, method).consent
     if describe is None or (call := payload_of(contract, method, payload)) is None:
         return None
     if (consent := describe(shown, call)) is None:
         return None
-    kind, title, terms = consent
+    kind, title, terms, findings = consent
     content = hashlib.sha256(f"{contract}.{method}.".encode() + payload).hexdigest()
     arguments = {"contract": contract, "method": method, "payload": payload.hex()}
     subject = subject_of(call) or content
-    return Decision(kind=kind, subject=subject, title=title, terms=terms, content=content, arguments=arguments)
+    decision = Decision(kind=kind, subject=subject, title=title, terms=terms, content=content, arguments=arguments)
+    return decision, findings
 
 
 def data_decision(

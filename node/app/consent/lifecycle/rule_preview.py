@@ -1,7 +1,7 @@
 """Predicts what a contract would decide if it were deployed now."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import islice
 from typing import Final
@@ -15,9 +15,11 @@ from node.app.consent.entries.access_rules import (
     is_barred,
     own_counts,
     rule_allows_version,
+    serves_purpose,
 )
 from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.grant_terms import permitted_terms
+from node.app.consent.entries.sharing_review import rule_reviews
 from node.app.consent.entries.shown import Shown, id_in
 from node.base.codec import decode
 from node.base.messages import Message
@@ -66,6 +68,8 @@ class Preview:
     compiled: rules.Compiled
     future_members: Sequence[str]
     now_ms: int
+    _served: dict[tuple[str, str], bool] = field(default_factory=dict, init=False)
+    """By data set and purpose, because each answer reads the vault's records."""
 
     def decisions(self) -> Iterator[ContractDecision]:
         """For each data set, member and operation. A purpose is listed only if it changes a decision."""
@@ -88,6 +92,14 @@ class Preview:
         """What the decisions leave out, and what becomes of scheduled versions and existing grants."""
         rule_set = self.compiled.rules
         yield from warnings_about(rule_set, known_texts(self.shown.state, self.shown.org, rule_set))
+        for review in rule_reviews(self.shown, replace(rule_set, data=self._names)):
+            yield from review.findings
+            yield Message.note(
+                "rule-columns",
+                "It grants only versions of {data} with no other columns than: {columns}",
+                data=review.data,
+                columns=review.columns_text,
+            )
         yield from self._gains()
         if "now_ms" in self.compiled.conditions.variables and not grants_nothing(rule_set):
             yield _DATES_END_NO_GRANT
@@ -147,9 +159,14 @@ class Preview:
     @cached_property
     def _permit(self) -> Permit:
         """The permit that deploying the contract would write."""
-        rule_set = replace(self.compiled.rules, data=tuple(data.partition("/")[2] for data in self._data_sets))
+        rule_set = replace(self.compiled.rules, data=self._names)
         height = Height(head(self.shown.state).height + 2)
         return self.shown.rule(rules.Version(self.shown.org, 1, rule_set, ZERO_DIGEST, height, 0, ZERO_DIGEST))
+
+    @property
+    def _names(self) -> tuple[str, ...]:
+        """Those of the contract's data sets that exist."""
+        return tuple(data.partition("/")[2] for data in self._data_sets)
 
     @property
     def _reads_versions(self) -> bool:
@@ -260,8 +277,16 @@ class Preview:
             return False
         if facts.agreement is None and self._limit.applies(data, org):
             return False
+        if facts.agreement is None and not self._serves_purpose(data, facts.purpose):
+            return False
         own = replace(facts, counts=own_counts(journal, data, org), budget_percent=budget_percent(journal, data))
         return self.compiled.decide(own, self.compiled.rules.name, 1).outcome is rules.Outcome.ALLOW
+
+    def _serves_purpose(self, data: str, purpose: str) -> bool:
+        if (data, purpose) not in self._served:
+            latest = self.shown.latest(data)
+            self._served[data, purpose] = latest is None or serves_purpose(self.shown, self._permit, latest, purpose)
+        return self._served[data, purpose]
 
 
 def _versions(state: Readable, data: str) -> list[rules.DataFacts]:

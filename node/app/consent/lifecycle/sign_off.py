@@ -3,13 +3,17 @@
 - With `[approvals] people = 2`, it needs an equal approval by another person, and neither may be the proposer.
 - With one person, the proposer may approve only as an administrator, or with a command on the server.
 - Each approver must have accepted the findings that stop it. Two approvers must accept the same ones.
+- Another purpose for a data set is accepted once, so the journal keeps that acceptance for later decisions.
 """
 
 import time
 from collections.abc import Sequence
+from functools import partial
 from typing import Final, Literal
 
+from node.app.consent.entries.purposes import accepted_purposes
 from node.app.consent.lifecycle.in_progress import OVERTAKEN, later_stops
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import ACCEPTED_EVENT, AuditTrail, TrailUnwritable
 from node.app.folder.first_approvals import SERVER, Decision, FirstApproval, FirstApprovals, Proposers
 from node.app.folder.settings import Folder
@@ -47,6 +51,7 @@ class SignOff:
         self.proposers = Proposers(folder)
         self._trail = AuditTrail(folder)
         self._users = Users(folder)
+        self._journal = journal_of(folder)
 
     def is_barred(self, subject: str) -> bool:
         """Whether the caller proposed this, and therefore may neither approve it nor read its notes on the data."""
@@ -104,11 +109,12 @@ class SignOff:
                 self._trail.require("commented", actor=caller(), **decision.trail_fields, comment=comment)
             if decision.accepted:
                 self._trail.require(ACCEPTED_EVENT, actor=caller(), **decision.trail_fields, accepted=decision.accepted)
-            if not self.needs_two:
-                return
-            if first is None or not is_same:
-                raise self._store(decision, first, notes)
-            self._trail.require("approved-second", actor=caller(), **decision.trail_fields, first=first.name)
+            if self.needs_two:
+                if first is None or not is_same:
+                    raise self._store(decision, first, notes)
+                self._trail.require("approved-second", actor=caller(), **decision.trail_fields, first=first.name)
+            if decision.accepted:
+                self._journal.reconcile(partial(accepted_purposes, notes))
         except (OSError, TrailUnwritable) as error:
             raise OperatorRefusal(f"cannot record the approval: {error}") from error
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from node.app.consent.entries.access_rules import GRANTS, counted
 from node.app.consent.entries.agreement_limit import AgreementLimit
+from node.app.consent.entries.sharing_review import claim_reviews
 from node.app.consent.entries.shown import Shown
 from node.app.consent.kinds.registry import KINDS
 from node.base.codec import decode
@@ -25,6 +26,7 @@ def confirmation(shown: Shown, permit: Permit) -> Iterator[Entry]:
         if agreement.name in permit.requires and not shown.journal.history(agreement.name):
             yield agreement
     yield permit
+    yield from (review.entry(shown.journal, permit.name) for review in claim_reviews(shown, permit))
     if permit.name.kind is Kind.GRANT:
         yield from AgreementLimit(shown).exceptions(permit)
         basis = decode(access.Basis, permit.terms)

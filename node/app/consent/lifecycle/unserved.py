@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from node.app.consent.entries import declines
-from node.app.consent.entries.access_rules import admits, rule_in_force
+from node.app.consent.entries.access_rules import admits, rule_covers, rule_in_force, serves_purpose
 from node.app.consent.entries.shown import Shown
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.taking_back import withdrawal_for
@@ -58,11 +58,21 @@ def declined(shown: Shown, basis: access.Basis, known_ms: int, now_ms: int) -> I
         return
     if not _has_own_rules(shown, basis):
         return
+    yield Stop(name, _why_declined(shown, basis))
+
+
+def _why_declined(shown: Shown, basis: access.Basis) -> str:
     rule = rule_in_force(shown, basis.data)
-    if rule is not None and not admits(shown.journal, rule, basis.data, basis.recipient):
-        yield Stop(name, declines.NOT_ADMITTED)
-    else:
-        yield Stop(name, declines.NOT_ALLOWED)
+    latest = shown.latest(basis.data)
+    if rule is None:
+        return declines.NOT_ALLOWED
+    if not admits(shown.journal, rule, basis.data, basis.recipient):
+        return declines.NOT_ADMITTED
+    if latest is not None and not rule_covers(shown.journal, rule, latest, basis.purpose):
+        return declines.OUTSIDE_SCOPE
+    if latest is not None and basis.agreement is None and not serves_purpose(shown, rule, latest, basis.purpose):
+        return declines.OTHER_PURPOSE
+    return declines.NOT_ALLOWED
 
 
 def _has_own_rules(shown: Shown, basis: access.Basis) -> bool:

@@ -13,6 +13,7 @@ import structlog
 
 from node.app.consent.entries.access_rules import FETCHES, counted, extended_by_rule, granted_by_rule, missed_counts
 from node.app.consent.entries.following import lapses
+from node.app.consent.entries.imported_scopes import unscoped
 from node.app.consent.entries.job_results import AwaitedResults, ended_results
 from node.app.consent.entries.linkages import restore_stops
 from node.app.consent.entries.quotas import merged_quotas
@@ -31,7 +32,7 @@ from node.base.codec import decode
 from node.base.ports import Clock, Writes
 from node.base.types import Height, OrgId
 from node.core.permits import Entry, Journal, Kind, Name
-from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault import Vault, VaultError
 from node.engine.capability import Capability
 from node.engine.submitter import VALID_MS
 from node.ledger.contracts import access, agreements, linkages, privacy, rules, sharing, studies
@@ -159,6 +160,8 @@ class LedgerFollower(Capability):
                 latest = self._vault().records.version(basis.data.partition("/")[2])
             except VaultError:
                 continue
+            if latest.extras is None or any(data == basis.data for _, data in unscoped(journal)):
+                continue  # The rule must not decline a request while the daemon is still upgrading it.
             now_ms = self._clock.now().wall_ms
             self._write(partial(granted_by_rule, basis=basis, latest=latest, now_ms=now_ms))
             self._write(partial(declined, basis=basis, known_ms=self._known_ms, now_ms=now_ms))
@@ -180,14 +183,12 @@ class LedgerFollower(Capability):
 
     def _ruled_fetch(self, key: bytes, fetch: Fetched, shown: Shown) -> Iterable[Entry]:
         now_ms = self._clock.now().wall_ms
-        return extended_by_rule(shown, fetch.basis, fetch.version, fetch_id(key), self._stored, now_ms)
-
-    def _stored(self, data: str) -> list[Version]:
-        versions, _ = self._vault().records.look(data.partition("/")[2])
-        return versions
+        return extended_by_rule(shown, fetch.basis, fetch.version, fetch_id(key), now_ms)
 
     def _write(self, entries_for: Callable[[Shown], Iterable[Entry]]) -> None:
-        self._journal.reconcile(lambda journal: entries_for(Shown(self._org, self._pending, journal)))
+        self._journal.reconcile(
+            lambda journal: entries_for(Shown(self._org, self._pending, journal, self._vault().records))
+        )
 
 
 def _counted_fetch(key: bytes, fetch: Fetched, shown: Shown) -> Iterable[Entry]:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from node.app.consent.entries.approvals import option_rows
-from node.app.consent.entries.grant_terms import own_terms
+from node.app.consent.entries.grant_terms import own_description
 from node.app.consent.entries.ids import only_id
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.lifecycle.gate import Gate
@@ -156,7 +156,7 @@ class ConsentReport(Capability):
         requests = read_access(self._state(), request, org, data)
         journal = self._journal()
         for entry in requests:
-            if entry["state"] != "waiting" and (terms := own_terms(journal, id_in(entry["id"]))):
+            if entry["state"] != "waiting" and (terms := own_description(journal, id_in(entry["id"]))):
                 entry["terms"] = terms_document(terms)
                 entry["agreement"] = entry["terms"]["agreement"]
             if entry["stands"] and (refusal := self._why_not(journal, id_in(entry["id"]))):
@@ -173,7 +173,7 @@ class ConsentReport(Capability):
         grants = read_grants(self._state(), org)
         journal = self._journal()
         for grant in grants:
-            if terms := own_terms(journal, id_in(grant["id"])):
+            if terms := own_description(journal, id_in(grant["id"])):
                 grant["terms"] = terms_document(terms)
             if grant["state"] == "granted" and (refusal := self._why_not(journal, id_in(grant["id"]))):
                 grant["state"] = _grant_state(journal, refusal, grant["recipient"])

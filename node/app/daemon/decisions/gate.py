@@ -23,6 +23,7 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.edge.rpc import OperatorRefusal, Outcome
 from node.edge.rpc.actor import caller
+from node.edge.vault.records import Records
 from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
 from node.ledger.contracts.studies import StudyView
@@ -42,6 +43,7 @@ class DecisionGate(Capability):
     transactions: Transactions
     withdrawals: Withdrawals
     seen: SeenTerms
+    records: Records
 
     def status(self) -> Mapping[str, Any]:
         waiting = self.sign_off.first_approvals.all() if self.sign_off.needs_two else []
@@ -93,14 +95,15 @@ class DecisionGate(Capability):
     def _hold(self, contract: str, method: str, payload: bytes) -> Outcome | None:
         """The outcome of a call that waits for a second person; None if it may be sent."""
         approvals = self.sign_off.first_approvals
-        if (decision := decision_of(self._shown(), contract, method, payload)) is not None:
+        if (decided := decision_of(self._shown(), contract, method, payload)) is not None:
+            decision, findings = decided
             approvals.drop(lambda first: not self._is_open(first.decision), "it has ended", by_daemon=True)
             if self.sign_off.needs_two and not self._is_open(decision):
                 raise OperatorRefusal(f"{decision.title} does not wait for this member's approval")
             if method_of(contract, method).permits and (proposal := proposal_of(decision)):
                 self.seen.require(proposal)
             try:
-                self.sign_off.require(decision)
+                self.sign_off.require(decision, findings)
             except AwaitsSecond as first:
                 return first.outcome
             approvals.remove(decision)
@@ -112,7 +115,7 @@ class DecisionGate(Capability):
         return is_open(self._shown(), decision)
 
     def _shown(self) -> Shown:
-        return Shown(self.org, self.state, self.journal.read())
+        return Shown(self.org, self.state, self.journal.read(), self.records)
 
     async def _propose(self, contract: str, method: str, payload: bytes) -> Outcome:
         outcome = await self.transactions.submit(contract, method, payload, None)

@@ -14,6 +14,7 @@ from node.app.daemon.applicants import Applicants
 from node.app.daemon.inbox.context import Context
 from node.app.daemon.inbox.sources import SOURCES
 from node.app.folder.settings import Folder
+from node.app.folder.vaults import own_records
 from node.app.text.timestamps import now_ms
 from node.base.messages import Message
 from node.base.types import OrgId
@@ -72,7 +73,7 @@ class Inbox:
         except OSError:
             journal = Journal()  # The status reports the error.
         return Context(
-            shown=Shown(self.org, self.pending, journal),
+            shown=Shown(self.org, self.pending, journal, own_records(self.folder, self.org)),
             committed=self.pending.committed,
             folder=self.folder,
             now_ms=now_ms(self.pending),

@@ -9,6 +9,7 @@ from node.app.consent.datasets.fetched import leftovers
 from node.app.consent.datasets.outdated import Derivations, stale_copies
 from node.app.consent.datasets.replaced import paused_versions
 from node.app.consent.entries.agreement_limit import AgreementLimit
+from node.app.consent.entries.coverage import awaited_version
 from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import is_stopped_work
@@ -89,6 +90,23 @@ def _outside_grants(context: Context) -> Iterator[InboxItem]:
                 page=f"/permits?id={grant.name.id}",
                 command=Message.of("{lepton permit show} {id}", id=grant.name.id[:12]),
                 operation="permits.stop",
+            )
+
+
+def _withheld_versions(context: Context) -> Iterator[InboxItem]:
+    journal = context.shown.journal
+    for grant in journal.permits(Kind.GRANT):
+        if gate.why_ended(journal, grant.name, context.now_ms) is not None:
+            continue
+        if (number := awaited_version(context.shown, grant)) is not None:
+            yield InboxItem(
+                id=grant.name.id,
+                text="{org} gets version {version} of {data} only if you extend its grant",
+                facts={"org": grant.orgs[0], "version": str(number), "data": grant.data[0]},
+                title="A version waits for your confirmation",
+                page=f"/permits?id={grant.name.id}",
+                command=Message.of("{lepton permit confirm} {id}", id=grant.name.id[:12]),
+                operation="permits.confirm",
             )
 
 
@@ -224,6 +242,7 @@ def _deletions(context: Context) -> Iterator[InboxItem]:
 SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "unconfirmed": _unconfirmed,
     "grant": _outside_grants,
+    "version": _withheld_versions,
     "join": _outdated,  # Before the approvals, which would otherwise get the old rows.
     **{declared.noun: partial(_proposals, kind) for kind, declared in KINDS.items() if declared.is_proposed},
     "study": _studies,  # Replaces the kind's own entry.

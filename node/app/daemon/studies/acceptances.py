@@ -37,6 +37,7 @@ _ABOUT_CHANGES: Final = (
     "other-form-or-event",
     "other-rows-of-sheet",
     "owners-in-other-studies",
+    "purpose-differs",
     UNCOMPARED,
 )
 

@@ -108,6 +108,7 @@ class StudyApprovals:
         self._folder = folder
         self._state = state
         self._chooser = StudyChooser(org, state, chooser, records, entropy)
+        self._data_chooser = chooser
         self._rows = rows
         self._records = records
         self._data = data
@@ -116,14 +117,14 @@ class StudyApprovals:
     async def review(self, study: StudyView, options: StudyOptions) -> StudyReview:
         """What an approval with these options would do. Nothing is stored."""
         async with self._preparing(study):
-            return (await self._review(study, await self._chooser.choose(study, options)))[0]
+            return (await self._review(study, await self._chosen_by_person(study, options)))[0]
 
     async def prepare(
         self, study: StudyView, options: StudyOptions, sign_off: SignOff
     ) -> tuple[studies.AddLevels, studies.Approve, tuple[str, ...]]:
         """Write the permit, and return the transactions with the notes for the operator. Raises `AwaitsSecond`."""
         async with self._preparing(study):
-            chosen = await self._chooser.choose(study, options)
+            chosen = await self._chosen_by_person(study, options)
             review, stored = await self._review(study, chosen)
             if review["problems"]:
                 raise OperatorRefusal(Message("\n").join(review["problems"]))
@@ -165,6 +166,11 @@ class StudyApprovals:
         with suppress(OSError):
             return self._chooser.changes_only_data(study)
         return False
+
+    async def _chosen_by_person(self, study: StudyView, options: StudyOptions) -> Chosen:
+        chosen = await self._chooser.choose(study, options)
+        purposes = await asyncio.to_thread(self._data_chooser.purpose_notes, chosen.selection, study.terms.purpose)
+        return replace(chosen, notes=(*purposes, *chosen.notes))
 
     async def _keep(self, study: StudyView, chosen: Chosen, stored: StudyChoices, complete: Completion | None) -> None:
         version = protocol.in_force(self._state)

@@ -109,6 +109,31 @@ class AcceptedSlot(Slot):
 
 
 @dataclass(frozen=True, slots=True)
+class ScopeSlot(Slot):
+    """For what an approver of a grant or a rule saw of a data set. A confirmation adds a further one."""
+
+    KEY = "scope {index} of {permit} in {data}"
+    DESCRIPTION = "the versions and columns of {data} that the permit {permit:.8} covers"
+    HAS_LEFT = False
+
+    index: int
+    permit: bytes
+    data: str
+
+
+@dataclass(frozen=True, slots=True)
+class PurposeSlot(Slot):
+    """Marks another purpose that approvers have accepted. `purposes` is a digest of it and the registered one."""
+
+    KEY = "{data} may serve {purposes}"
+    DESCRIPTION = "the acceptance of another purpose for {data}"
+    HAS_LEFT = False
+
+    data: str
+    purposes: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class WatchedSlot(Slot):
     """Marks a job whose updates are held back if a round has a finding that nobody has accepted."""
 

@@ -20,7 +20,7 @@ from node.base.messages import Message
 from node.base.names import is_org_id
 from node.ledger.contracts import sharing
 from node.ledger.contracts.agreements import Operation
-from node.ledger.contracts.rules import VARIABLES, RuleSet
+from node.ledger.contracts.rules import VARIABLES, Outcome, RuleSet
 from node.ledger.contracts.rules.compiled import condition_language
 
 UNKNOWN_MEMBER: Final = "unknown-member"
@@ -141,6 +141,17 @@ def named_purposes(rules: RuleSet) -> Iterator[str]:
     for _, part in _parts(rules):
         if isinstance(part, Comparison) and Variable("purpose") in (part.left, part.right):
             yield from (term.value for term in (part.left, part.right) if isinstance(term, String))
+
+
+def allowed_purposes(rules: RuleSet) -> list[str]:
+    """The purposes that the allowing conditions name in full."""
+    purposes = []
+    for number, part in _parts(rules):
+        if rules.lines[number - 1].then is not Outcome.ALLOW or not isinstance(part, Comparison):
+            continue
+        if part.relation in ("==", "in") and Variable("purpose") in (part.left, part.right):
+            purposes += [term.value for term in (part.left, part.right) if isinstance(term, String)]
+    return list(dict.fromkeys(filter(None, purposes)))
 
 
 def _parts(rules: RuleSet) -> Iterator[tuple[int, Comparison | Junction]]:

@@ -1,0 +1,55 @@
+"""Brings the versions, grants and rules of earlier releases under scopes. Until then, the gate holds them back."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from node.app.consent.datasets.inspection import inspect_version, uninspected
+from node.app.consent.entries.imported_scopes import imported_scopes, unscoped
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.overview import MALFORMED
+from node.app.consent.lifecycle.store import JournalFile
+from node.base.ports import StateReader
+from node.base.types import OrgId
+from node.edge.vault import Vault, VaultError
+from node.edge.vault.records import Records
+from node.engine.capability import Capability
+
+POLL_S: Final = 1.0
+POLLS_PER_INSPECTION: Final = 60
+"""A replica can bring back a version that an earlier release has stored."""
+
+
+@dataclass(frozen=True, eq=False)
+class Scoping(Capability):
+    """Polls, because a restored member gets its ledger later, and a storage may be unreachable."""
+
+    org: OrgId
+    state: StateReader
+    journal: JournalFile
+    records: Records
+    vault: Callable[[], Vault]
+
+    async def run(self) -> None:
+        while True:
+            self._import_scopes()
+            await asyncio.to_thread(self._inspect_versions)
+            for _ in range(POLLS_PER_INSPECTION):
+                await asyncio.sleep(POLL_S)
+                self._import_scopes()
+
+    def _import_scopes(self) -> None:
+        with suppress(OSError, *MALFORMED):
+            if next(unscoped(self.journal.read()), None) is not None:
+                self.journal.reconcile(
+                    lambda journal: imported_scopes(Shown(self.org, self.state, journal, self.records))
+                )
+
+    def _inspect_versions(self) -> None:
+        with suppress(OSError):
+            for version in uninspected(self.records):
+                # The self-check reports a version that cannot be read.
+                with suppress(OSError, VaultError):
+                    inspect_version(self.vault(), version)
