@@ -221,7 +221,7 @@ async def test_upgrade_imports_only_the_consent_that_the_audit_trail_shows(net, 
 
     await net.upgrade(has_trail=has_trail)
 
-    assert net.west.folder.format.read_text() == "lepton folder 6\n"
+    assert net.west.folder.format.read_text() == "lepton folder 7\n"
     assert await net.refusal(forged) == await net.refusal(revoked) == Refusal.NO_PERMIT.value
     if has_trail:
         assert await net.refusal(granted) is None

@@ -155,7 +155,7 @@ async def test_upgrade_imports_only_the_last_offer_of_the_audit_trail(tmp_path, 
         await cluster.restart("west")
 
         assert await states_of(west) == [state]
-        assert cluster["west"].folder.format.read_text() == "lepton folder 6\n"
+        assert cluster["west"].folder.format.read_text() == "lepton folder 7\n"
 
 
 @pytest.mark.parametrize(("is_lowered", "state"), [(True, "active"), (False, "ended")])

@@ -7,14 +7,12 @@ from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.oversight.stopping import shown_to
 from node.api.session import Session
 from node.app.consent.entries.access_rules import allows_version, rule_in_force
-from node.app.consent.entries.contents import contents_of
 from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.consent.entries.scopes import scopes_of
 from node.app.consent.entries.shown import Shown
 from node.base.codec import decode
 from node.base.messages import Message
 from node.core.permits import Kind, Permit, gate
-from node.edge.vault import Content
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules import DataFacts
@@ -23,15 +21,14 @@ if TYPE_CHECKING:
     from node.api.datasets.registration import NewVersion
 
 
-def covering_grants(session: Session, new: "NewVersion", content: Content) -> list[str]:
-    """Who could get or use the new version, and whose permit it exceeds."""
+def covering_grants(session: Session, new: "NewVersion", kind: str, contents: Sequence[str] = ()) -> list[str]:
+    """Who could get or use the new version, and whose permit it exceeds, as far as its `contents` are known."""
     data = session.full_name(new.name)
     reach = reach_of(session.folder)
-    contents = contents_of(content.kind, content.columns, content.extras)
     with shown_to(session) as shown:
         newest = sharing.data_set(view(shown.state, sharing.NAME), data)
         number = 1 if newest is None else newest.number + 1
-        facts = DataFacts(new.name, shown.org, content.kind, new.label, new.purpose, new.schema or "", number)
+        facts = DataFacts(new.name, shown.org, kind, new.label, new.purpose, new.schema or "", number)
         rule = rule_in_force(shown, data)
         rule_excess = None if rule is None else _excess(shown, rule, data, contents, new.purpose)
         notes = [] if rule is None or rule_excess is None else [_uncovered_note(rule, rule_excess)]

@@ -20,6 +20,7 @@ from node.api.tables import registered_schema
 from node.app.authoring.files.checks.data import description_problems
 from node.app.authoring.files.checks.values import name_problems
 from node.app.consent.datasets.exclusions import versions_among
+from node.app.consent.entries.contents import contents_of
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import registration
@@ -163,7 +164,8 @@ async def store_version(
         addition = filtering(vault, folder, new.name, content, is_derived=record_sources is not None)
         filtered = await run_in_thread(lambda: stack.enter_context(addition))
         elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
-        grants = await run_in_thread(lambda: covering_grants(session, new, filtered.content))
+        contents = contents_of(filtered.content.kind, filtered.content.columns, filtered.content.extras)
+        grants = await run_in_thread(lambda: covering_grants(session, new, filtered.content.kind, contents))
         for note in (*filtered.notes, *elsewhere, *grants):
             session.report(note)
         if is_published:

@@ -33,7 +33,7 @@ from node.base.toml_text import setting
 from node.edge.compute.settings import Compute
 
 MODELS_KEPT_MIN = 4
-FOLDER_TAG = b"lepton folder 6\n"
+FOLDER_TAG = b"lepton folder 7\n"
 """The content of `DIR/format`. Raise its number when the previous release would misread the folder."""
 
 

@@ -44,6 +44,7 @@ _FORMAT_4_TAG: Final = b"lepton folder 4\n"
 _FORMAT_4_KIND_MAX: Final = Kind.LINKAGE
 _FORMAT_5_TAG: Final = b"lepton folder 5\n"
 _FORMAT_5_KIND_MAX: Final = Kind.OFFER
+_FORMAT_6_TAG: Final = b"lepton folder 6\n"
 
 
 class JournalError(OSError):
@@ -56,7 +57,7 @@ class _Version(enum.IntEnum):
     ABSENT = 0
     FORMAT_4 = 1
     FORMAT_5 = 2
-    """Also that of format 6, which imports nothing."""
+    """Also that of formats 6 and 7, which import nothing here."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,8 +197,8 @@ class JournalFile:
                     return
                 if version is not _Version.FORMAT_5:
                     self._commit_upgrade(connection, version)
-        if self._tag() == _FORMAT_5_TAG and is_locked_by_another(self._folder):
-            return  # The daemon of 0.7.0 reads the tag with the journal, so a new tag would stop all its work.
+        if self._tag() in (_FORMAT_5_TAG, _FORMAT_6_TAG) and is_locked_by_another(self._folder):
+            return  # An earlier daemon reads the tag with the journal, so a new tag would stop all its work.
         self._write_tag()
 
     def _commit_upgrade(self, connection: sqlite3.Connection, version: _Version) -> None:
@@ -233,7 +234,7 @@ class JournalFile:
         return self._has_had_journal() and self._folder.votes.exists()
 
     def _has_had_journal(self) -> bool:
-        return self._tag() in (_FORMAT_4_TAG, _FORMAT_5_TAG, FOLDER_TAG)
+        return self._tag() in (_FORMAT_4_TAG, _FORMAT_5_TAG, _FORMAT_6_TAG, FOLDER_TAG)
 
     def _tag(self) -> bytes:
         """Raises `NewerFormat`."""

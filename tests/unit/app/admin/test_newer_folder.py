@@ -84,7 +84,7 @@ def vote_log(folder):
 
 
 def unmarked_files(folder):
-    (folder / "format").write_text("lepton folder 7\n")
+    (folder / "format").write_text("lepton folder 8\n")
     with (folder / "node.toml").open("a") as settings:
         settings.write("new_setting = 1\n")
     (folder / "vault/sets/budgeted/000001.json").write_text("{}")

@@ -389,7 +389,7 @@ def test_a_retirement_keeps_the_daemon_out_until_it_is_cancelled(net):
 
     assert "has retired chain" in error_of(net.root / "ada", "run")
     assert "network refound FILE" in invoke(net.root / "ada", "doctor", "--json").stdout
-    assert net.folder("ada").format.read_text() == "lepton folder 6\n"
+    assert net.folder("ada").format.read_text() == "lepton folder 7\n"
     run(net.root / "ada", "network", "refound", "--cancel")
     assert not any(net.folder("ada").retired.iterdir())
     set_budget(net, "ada", 5)

@@ -78,9 +78,9 @@ def test_restored_file_replaces_what_was_read(folder):
 
 
 def test_folder_of_a_newer_release_is_refused(folder):
-    folder.format.write_text("lepton folder 7\n")
+    folder.format.write_text("lepton folder 8\n")
 
     with pytest.raises(NewerFormat):
         JournalFile(folder).append(Stop(NAME))
 
-    assert folder.format.read_text() == "lepton folder 7\n"
+    assert folder.format.read_text() == "lepton folder 8\n"

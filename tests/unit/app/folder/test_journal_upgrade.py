@@ -18,6 +18,7 @@ OFFER = Name(Kind.OFFER, "ada")
 FORMAT_4 = "lepton folder 4\n"
 FORMAT_5 = "lepton folder 5\n"
 FORMAT_6 = "lepton folder 6\n"
+FORMAT_7 = "lepton folder 7\n"
 LOSSES = {
     "missing": lambda folder: folder.permits.unlink(),
     "empty": lambda folder: folder.permits.write_bytes(b""),
@@ -68,7 +69,7 @@ def test_upgrade_runs_once(folder):
         JournalFile(folder).create()
     JournalFile(folder).create()
 
-    assert (offers_of(folder), JournalFile(folder).head()[0], folder.format.read_text()) == (1, 2, FORMAT_6)
+    assert (offers_of(folder), JournalFile(folder).head()[0], folder.format.read_text()) == (1, 2, FORMAT_7)
 
 
 @pytest.mark.parametrize("has_tag", [False, True])
@@ -86,7 +87,7 @@ def test_interrupted_upgrade_is_repeated(folder, monkeypatch, has_tag):
 
     JournalFile(folder).create()
 
-    assert (offers_of(folder), folder.format.read_text()) == (1, FORMAT_6)
+    assert (offers_of(folder), folder.format.read_text()) == (1, FORMAT_7)
 
 
 def test_restored_journal_of_format_4_is_upgraded(folder):
@@ -126,7 +127,7 @@ def test_format_5_stays_while_its_daemon_runs(folder):
 
     file.create()
 
-    assert ([permit.name for permit in file.read().permits()], folder.format.read_text()) == ([GRANT], FORMAT_6)
+    assert ([permit.name for permit in file.read().permits()], folder.format.read_text()) == ([GRANT], FORMAT_7)
 
 
 def test_stop_needs_no_readable_ledger(folder):
@@ -137,7 +138,7 @@ def test_stop_needs_no_readable_ledger(folder):
     assert JournalFile(folder).read().permit(GRANT) is None
 
 
-@pytest.mark.parametrize("tag", [FORMAT_4, FORMAT_5, FORMAT_6])
+@pytest.mark.parametrize("tag", [FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7])
 @pytest.mark.parametrize("loss", LOSSES)
 def test_lost_journal_is_replaced_only_without_the_vote_log(folder, tag, loss):
     folder.format.write_text(tag)
