@@ -20,7 +20,8 @@ from node.api.data_results import (
 from node.api.datasets.addition import add_file, add_snapshot
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.lineage import read_lineage, stored_version
-from node.api.datasets.registration import NewVersion, describe_version
+from node.api.datasets.new_version import NewVersion
+from node.api.datasets.registration import describe_version
 from node.api.datasets.snapshots import as_stream, column_changes, read_origin, run_query
 from node.api.datasets.versions import (
     check_before_reading,

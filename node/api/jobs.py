@@ -11,6 +11,7 @@ from node.api.accepting import takes_accept
 from node.api.arguments import check_reason, parse_digest
 from node.api.datasets.local_data import registered_purpose
 from node.api.errors import InvalidArgument
+from node.api.job_draft import Draft
 from node.api.oversight.comments import commenting
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Outputs, Status
@@ -29,42 +30,11 @@ from node.ledger.contracts import training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 
 if TYPE_CHECKING:
-    # Imported lazily: they load pyarrow and torch.
-    from node.app.authoring.drafts.job import JobDraft
+    # Imported lazily: it loads torch.
     from node.learning.evaluation.dry_run import Trial
 
 ACTIVE = ("proposed", "preparing", "training")
 WATCH_INTERVAL_S = 0.5
-
-
-@dataclass(frozen=True, slots=True)
-class Draft:
-    """A job drafted from a table or a schema."""
-
-    source: str
-    job: "JobDraft"
-    accepted: frozenset[str] = frozenset()
-    """The findings that were accepted when it was drafted."""
-    purpose: str = ""
-    """That of the data set from which it was drafted."""
-
-    def text(self, file: Path | str, *, name: str = "", purpose: str = "", epsilon: float | None = None) -> str:
-        """Render the job as TOML for editing. `file` is the path that it will be saved under.
-
-        With `epsilon`, the job is differentially private. Raises `FindingError` if its ranges and categories then come
-        from the rows, unless `Jobs.draft` was told to accept `ranges-from-rows`.
-        """
-        label = f"the risk of {self.job.event}" if self.job.event else self.job.label.name
-        text = self.job.text(
-            source=self.source,
-            out=str(file),
-            name=name or f"Predict {label}",
-            purpose=purpose or self.purpose or f"to predict {label}",
-            epsilon=epsilon,
-        )
-        with accepting(self.accepted):
-            require_accepted(self.job.findings(is_private=epsilon is not None))
-        return text
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,6 +33,7 @@ from node.app.tasks.new_inputs import NewInputs
 from node.app.tasks.submissions import Submissions
 from node.app.text.units import counted
 from node.base.atomic_files import atomic_write
+from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.sandbox.extra_files import digest_of
 from node.base.types import Digest, data_owner
@@ -291,15 +292,17 @@ class Tasks:
         """List the tasks of remote users that wait for an approver, oldest first, with their programs."""
         return await run_in_thread(submissions_of(self._session).waiting)
 
-    async def approve(self, submission: str) -> Outcome:
+    async def approve(self, submission: str, *, accept: Sequence[str] = ()) -> Outcome:
         """Allow the program of one of `submissions`, and one run on the versions of this member's data that it names.
 
         That run is a permit, which `permits.stop` can end. Its user then runs the task again. There is no transaction.
+        `accept` names the findings to go on despite. See docs/findings.md.
         """
         # Imported lazily: loads the training engine.
         from node.api.compute.approving import approve
 
-        return await run_in_thread(lambda: approve(self._session, submission))
+        with accepting(accept):
+            return await run_in_thread(lambda: approve(self._session, submission))
 
     async def refuse(self, submission: str) -> Outcome:
         """Remove one of `submissions`, or take back its approval, even after the run. There is no transaction."""

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from node.api import Member
 from node.api.datasets.local_data import find_data
-from node.api.jobs import Draft
+from node.api.job_draft import Draft
 from node.app.authoring.drafts.columns import Input
 from node.app.consent.datasets.outdated import OUTDATED_CODES
 from node.base.errors import EXPLAINED

@@ -65,7 +65,7 @@ async def test_person_needs_an_exception_in_every_state_of_the_agreement(tmp_pat
         await settled(net, west.requests.grant(request))
 
         assert (await west.requests.get(request))["agreement"] == late.hex()
-        assert await net.refusal(exception) is None
+        assert await net.refusal(exception, version=2) is None
         assert await outside_grants(west) == []
 
 
@@ -163,7 +163,7 @@ async def test_only_a_copy_of_a_version_is_recorded_as_shared(tmp_path):
     async with Cluster(["north", "west"], network="memory") as cluster, cluster["west"].connect() as west:
         use_held_keys(west, cluster["west"])
         await west.data.add(tmp_path / "added.csv", "patients", label="Patients", purpose=PURPOSE)
-        await west.sharing.authorize("patients", "north")
+        await west.sharing.authorize("patients", "north", accept=["purpose-differs"])
 
         with pytest.raises(InvalidArgument, match="not a copy of any version"):
             await west.sharing.record("patients", tmp_path / "other.csv", "north")

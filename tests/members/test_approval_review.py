@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from node.api import InvalidArgument, Member
+from node.api import FindingError, InvalidArgument, Member
 from node.api.remote import RemoteMember
 from node.api.reviews.summary import LABELS
 from node.app.folder.login import login_of
@@ -20,6 +20,7 @@ from tests.tools.sharing import add_rows
 
 STUDY = 'name = "Ages"\npurpose = "<b>pricing</b>"\nexpires = 2099-01-01\n[columns.age]\n'
 RECIPE = LOGISTIC | {"label": "disease", "columns": [{"kind": "numeric", "name": "age"}]}
+ACCEPT = ["purpose-differs"]
 WARNING = "m1/patients is registered for “research”, but would be used for “<b>pricing</b>”."
 
 
@@ -51,17 +52,18 @@ async def test_every_client_shows_the_same_review_with_both_purposes(tmp_path, m
         ):
             reviews = {}
             for client in (here, away):
-                with pytest.raises(LookupError) as of_study:
+                with pytest.raises(FindingError, match=WARNING):
                     await client.studies.approve(study, data_set="patients@1")
+                with pytest.raises(LookupError) as of_study:
+                    await client.studies.approve(study, data_set="patients@1", accept=ACCEPT)
                 with pytest.raises(LookupError) as of_job:
-                    await client.jobs.approve(job, data_set="patients", ask=True)
+                    await client.jobs.approve(job, data_set="patients", ask=True, accept=ACCEPT)
                 reviews[client] = [asked.value.args[0].review for asked in (of_study, of_job)]
             assert reviews[here][1] == reviews[away][1]
             assert reviews[here][0].summary == reviews[away][0].summary
             assert (await local.jobs.get(job))["approved"] == []
 
-            # A program is not asked.
-            assert (await away.jobs.approve(await propose_job(local, tmp_path), data_set="patients")).accepted
+            second_job = await propose_job(local, tmp_path)
 
         assert [dict(review.summary)["Data"] for review in reviews[here]] == [
             "m1/patients, version 1. Columns: age.",
@@ -69,14 +71,27 @@ async def test_every_client_shows_the_same_review_with_both_purposes(tmp_path, m
         ]
         printed = [
             await command(
-                "--remote", url, "study", "approve", study, "--dataset", "patients@1", "--yes", LEPTON_TOKEN=token
+                "--remote",
+                url,
+                "study",
+                "approve",
+                study,
+                "--dataset",
+                "patients@1",
+                "--yes",
+                "--accept",
+                *ACCEPT,
+                LEPTON_TOKEN=token,
             ),
             await command("--remote", url, "job", "approve", job, "--yes", "--dataset", "patients", LEPTON_TOKEN=token),
         ]
         for output, review in zip(printed, reviews[here], strict=True):
             assert all(f"{label} {text}" in words_of(output) for label, text in review.summary)
-            assert output.count(WARNING) == 1
+        assert [output.count(WARNING) for output in printed] == [1, 0], "a purpose is accepted once"
         assert (await local.jobs.get(job))["approved"] == ["m1"]
+        # A program is not asked.
+        async with RemoteMember(url, token=token, confirm=refuse) as away:
+            assert (await away.jobs.approve(second_job, data_set="patients")).accepted
 
 
 async def test_a_job_is_not_approved_with_a_version_that_was_not_reviewed(tmp_path):
@@ -84,7 +99,7 @@ async def test_a_job_is_not_approved_with_a_version_that_was_not_reviewed(tmp_pa
         await register(local, write_table(tmp_path / "first.csv"))
         job = await propose_job(local, tmp_path)
         browser = await signed_in(member, login_of(member.folder), "bea", roles=["approver"])
-        fields = {"job": job, "data_set": "m1/patients"}
+        fields = {"job": job, "data_set": "m1/patients", "accept[]": ACCEPT[0]}
 
         _, _, first = await browser.open("/do/jobs.approve", fields | {"ask": "no"})
         await register(local, write_table(tmp_path / "second.csv", "abc"))
@@ -101,7 +116,7 @@ async def test_a_job_is_not_approved_with_a_version_that_was_not_reviewed(tmp_pa
 
         async with Member(member.folder.root, confirm=lose_version) as reader:
             with pytest.raises(InvalidArgument, match="changed while you read"):
-                await reader.jobs.approve(job, data_set="patients", ask=True)
+                await reader.jobs.approve(job, data_set="patients", ask=True, accept=ACCEPT)
         assert (await local.jobs.get(job))["approved"] == []
 
 

@@ -146,7 +146,7 @@ async def test_one_command_stops_all_use(tmp_path):
         await allow(cluster, "persons", "visits")
         await allow(cluster, "cohort")
         ended = [await ask(cluster, name) for name in ("persons", "cohort")]
-        ended.append((await member.sharing.authorize("cohort", "m2")).transaction)
+        ended.append((await member.sharing.authorize("cohort", "m2", accept=["purpose-differs"])).transaction)
         await ask(cluster, "visits")
         with pytest.raises(InvalidArgument, match="no data set"):
             await member.permits.stop_data("person")

@@ -105,7 +105,7 @@ async def test_an_opt_out_does_not_change_the_published_count_of_any_form(tmp_pa
         lines += [f"{id_},,,{20 + id_ % 60},F", *(f"{id_},visit,{at},{21 + id_ % 60},F" for at in (1, 2, 3))]
     (export := tmp_path / "export.csv").write_text("\n".join(lines) + "\n")
     async with study_cluster(1) as net, owner(net.cluster["m1"]) as member:
-        await member.data.add(export, "export", label="Visits", purpose="research")
+        await member.data.add(export, "export", label="Visits", purpose="tests")
         await member.privacy.set_budget("export", epsilon=8)
         for ids in ([1, 2], [3]):
             await member.data.exclude("export", column="id", ids=ids)

@@ -67,7 +67,8 @@ def job_file(tmp_path):
     return write(tmp_path, {"job.json": json.dumps(job)}) / "job.json"
 
 
-async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job_file, tmp_path):
+async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job_file, tmp_path, monkeypatch):
+    monkeypatch.setattr("node.api.training.files.NOTABLE_DOWNLOAD_BYTES_MIN", len(WEIGHTS))
     scans = write(tmp_path / "scans", {f"{number}.txt": str(number - 10) for number in range(20)})
     (scans / "more").symlink_to(write(tmp_path / "archive", {f"{number}.txt": "-1" for number in range(40)}))
     said = []

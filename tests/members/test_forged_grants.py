@@ -17,7 +17,7 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, SHARING, owner, rule_set
 from tests.tools.forgery import refusal
-from tests.tools.sharing import PURPOSE, fetched, say
+from tests.tools.sharing import PURPOSE, fetched, held_vault, say
 
 BUDGET = privacy.SetBudget(DATA, 1_000, "1e-05")
 TWO_APPROVERS = {"approvals": {"people": 2}}
@@ -183,8 +183,11 @@ async def test_task_needs_the_owners_grant_and_keeps_its_record_once_it_has_read
 
     id_, task = await plant("north", tasks.Source(DATA, grant))
     assert net.west.up._gate.why_not_task(id_, task) is None
-    # A version that neither the vault nor the ledger has any more.
-    assert exits.open(id_, DATA, bytes(32)) is None
+    assert exits.open(id_, DATA, bytes(32)) is Refusal.OTHER_TERMS
+    vault = held_vault(net.west)
+    version = vault.records.version("patients")
+    assert exits.open(id_, DATA, version.root) is None
+    vault.remove(version)
     assert Refusal.DATA_DELETED.value in net.west.up._gate.why_not_task(id_, task)
     assert exits.why_not(*await plant("south", id_=id_)) is Refusal.OTHER_TERMS
 

@@ -20,7 +20,7 @@ from node.core.permits import Kind, Name, Refusal
 from node.edge.rpc import DaemonRefused, DaemonUnreachable, OperatorRefusal
 from node.engine.training.requests import ModelRequest
 from node.engine.transfer.requests import ChunksRequest, Keeping
-from node.ledger.contracts import replicas, sharing, tasks
+from node.ledger.contracts import access, replicas, sharing, tasks
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobOptions, JobTerms
@@ -205,7 +205,7 @@ async def test_short_id_of_a_grant_does_not_move_to_a_decoy(tmp_path):
             await west.requests.revoke(granted[:12], "ended")
 
 
-async def test_revoking_a_twin_under_another_id_names_the_grant_that_remains(tmp_path):
+async def test_revoking_a_twin_under_another_id_ends_or_names_the_real_grant(tmp_path):
     async with forged_sharing.owner(tmp_path) as net, net.west.connect() as west:
         granted, twin = (await net.grant()).hex(), "0" * 64
         entries = {key: value for key, value in net.forger.entries("access").items() if granted in key}
@@ -213,10 +213,17 @@ async def test_revoking_a_twin_under_another_id_names_the_grant_that_remains(tmp
 
         outcome = await west.requests.revoke(twin, "ended")
 
-        assert (
-            f"This ends none of your approvals. These grants can still use your data: {granted[:8]}." in outcome.notes
-        )
-        assert "ends none" not in " ".join((await west.requests.revoke(granted, "ended")).notes)
+        assert "ends none" not in " ".join(outcome.notes)
+        assert net.west.up.journal.read().stop(Name(Kind.GRANT, granted)) is not None
+
+        other = (await net.grant("south")).hex()
+        entries = {key: value for key, value in net.forger.entries("access").items() if other in key}
+        await net.forger.write({key.replace(other, "1" * 64): value for key, value in entries.items()})
+        await net.forger.change(f"access/request/{'1' * 64}", access.Request, requester="east")
+
+        outcome = await west.requests.revoke("1" * 64, "ended")
+
+        assert f"This ends none of your approvals. These grants can still use your data: {other[:8]}." in outcome.notes
 
 
 async def test_short_id_does_not_move_to_a_decoy_while_the_daemon_is_down(tmp_path):

@@ -13,7 +13,7 @@ from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.base.codec import encode
 from node.base.ml.ports import LearnerError
-from node.core.permits import Journal, Kind, Name
+from node.core.permits import Journal, Kind, Name, Refusal
 from node.core.permits.slots import PinSlot, ResultSlot
 from node.engine.exchange.requests import ask_for
 from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching
@@ -60,8 +60,8 @@ async def test_a_retired_version_is_not_served_under_its_successors_fingerprint(
         grant = await sealed_grant(net, data)
         await net.forger.write({f"access/fetch/{fetch.hex()}": Fetched(grant, 1, "north", data, 0)})
         chunks, key = ChunksRequest(Fetching(fetch), 0, 1), EnvelopeRequest(fetch)
-        retired_chunk = await served(net.west, chunks)
-        retired_key = await served(net.west, key)
+        assert await served(net.west, chunks)
+        assert await served(net.west, key)
         await exclude_a_person(net.west)
         await net.cluster.until_height(net.west.height)
         first, second = (sharing.version(view(net.forger.state, "sharing"), data, number) for number in (1, 2))
@@ -69,8 +69,8 @@ async def test_a_retired_version_is_not_served_under_its_successors_fingerprint(
 
         await net.forger.write({entry: replace(first, commitment=second.commitment)})
 
-        assert await served(net.west, chunks) != retired_chunk
-        assert await refusal(net.west, "north", key) or await served(net.west, key) != retired_key
+        assert await refusal(net.west, "north", chunks) == Refusal.OTHER_TERMS.value
+        assert await refusal(net.west, "north", key) == Refusal.OTHER_TERMS.value
 
 
 async def test_data_is_fetched_under_a_grant_whose_envelope_an_earlier_release_stored(tmp_path):

@@ -77,7 +77,7 @@ async def test_limited_grant_releases_only_its_versions(tmp_path, protocol):
         terms = (await west.requests.get(grant.hex()))["terms"]
         assert terms == {**review["terms"], "until": "2099-12-31"}
         assert ("train" in terms["operations"]) == (protocol == 6)
-        assert ((await north.requests.get(grant.hex()))["terms"] == terms) == (protocol == 6)
+        assert ((await north.requests.get(grant.hex()))["terms"] == terms | {"columns": None}) == (protocol == 6)
         assert await add(net, west, tmp_path, "later") == ["south"]
 
         name = Name.of(Kind.GRANT, grant)

@@ -344,6 +344,9 @@ async def test_nothing_of_an_earlier_version_is_served_although_the_ledger_lacks
             repeated = await member.data.exclude("rows", column="id", ids=[3])
         assert (repeated.version, repeated.rows, repeated.is_pending) == (2, 0, False)
         await cluster.until_height(repeated.outcome.height)
+        async with owner(m2) as member:
+            (withheld,) = [item for item in await member.inbox() if item["kind"] == "version"]
+            await member.permits.confirm(withheld["id"], accept=["shows-who-left"])
         assert (await fetched(m1, DATA))["state"] == "here"
         vault = held_vault(m1)
         assert vault.open(vault.received("m2").version("rows")).read() == stored(m2)

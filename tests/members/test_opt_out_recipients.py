@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 
+from node.api import FindingError
 from node.base.errors import ExplainedError
 from node.core.permits import Refusal
 from node.ledger.contracts import agreements, training
@@ -133,8 +134,9 @@ async def test_a_limited_grant_covers_a_replacement_only_after_an_approver_accep
 
         assert await net.refusal(first, version=4) == Refusal.OTHER_VERSION.value
         second = await settled(net, north.requests.ask(PATIENTS, purpose=PURPOSE, operation="download"))
-        await settled(net, west.requests.grant(second.hex(), versions=[4]))
-        assert "north has fetched version 3, which version 4 replaces" in " ".join(net.questions[-1].notes)
+        with pytest.raises(FindingError, match="north has fetched version 3"):
+            await west.requests.grant(second.hex(), versions=[4])
+        await settled(net, west.requests.grant(second.hex(), versions=[4], accept=["shows-who-left"]))
         assert await net.refusal(second, version=4) is None
 
 

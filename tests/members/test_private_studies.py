@@ -295,7 +295,7 @@ async def test_a_version_that_an_exclusion_rewrote_is_refused_until_it_is_export
     pyreadstat.write_dta(rows, tmp_path / "rows.dta")
     rows.filter(pl.col("id") != "m1-0").write_csv(tmp_path / "fresh.csv")
     async with study_cluster(1) as net, owner(net.cluster["m1"]) as m1:
-        await m1.data.add(tmp_path / "rows.dta", "registry", label="a", purpose="research")
+        await m1.data.add(tmp_path / "rows.dta", "registry", label="a", purpose="tests")
         await m1.privacy.set_budget("registry", epsilon=8)
         paused = (await net.propose(PLAN, HONEST)).hex()
         await approve(net, "m1")
@@ -308,11 +308,11 @@ async def test_a_version_that_an_exclusion_rewrote_is_refused_until_it_is_export
             await approve(net, "m1")
 
         (tmp_path / "other.csv").write_text((tmp_path / "fresh.csv").read_text().replace("m1-1,", "new,"))
-        await m1.data.add(tmp_path / "other.csv", "registry", label="a", purpose="research")
+        await m1.data.add(tmp_path / "other.csv", "registry", label="a", purpose="tests")
         with pytest.raises(DaemonRefused, match="has other persons than the study"):
             await m1.studies.approve(paused)
 
-        await m1.data.add(tmp_path / "fresh.csv", "registry", label="a", purpose="research")
+        await m1.data.add(tmp_path / "fresh.csv", "registry", label="a", purpose="tests")
         await m1.studies.approve(paused)
         study = await m1.studies.get(paused)
         assert (bool(study.get("paused")), study["privacy"]["units"]) == (False, ROWS)

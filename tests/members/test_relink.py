@@ -66,6 +66,10 @@ async def test_relink_resumes_and_waits_for_the_partner(tmp_path, monkeypatch):
         (notice,) = (note for note in scene.notes if has_code(note, "rebuild-needed"))
         assert notice.fields["names"] == f"{MATCHED}, both, all"
         assert (await bank.data.lineage("all"))["is_outdated"]
+        with pytest.raises(InvalidArgument, match="the grant does not cover that version"):
+            await bank.data.rebuild(relink=True)
+        (withheld,) = [item for item in await scene.insurer.inbox() if item["kind"] == "version"]
+        await scene.insurer.permits.confirm(withheld["id"], accept=["shows-who-left"])
         assert list(await bank.data.rebuild(relink=True)) == ["both", "all"]
         assert scene.joined() == {58: None, 59: 59, 60: None, 61: None}
         assert len(await bank.linkages.list()) == 2

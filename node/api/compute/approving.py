@@ -8,8 +8,10 @@ from node.api.compute.stores import submissions_of
 from node.api.compute.submission_text import find_id, find_submission, submission_rows
 from node.api.errors import InvalidArgument
 from node.api.oversight.signing_off import sign
+from node.api.oversight.stopping import shown_to
 from node.api.session import Session
 from node.app.authoring.files.program_table import source_fields
+from node.app.consent.entries.purposes import purpose_findings
 from node.app.consent.entries.task_approvals import (
     ApprovalTerms,
     ApprovedVersion,
@@ -49,7 +51,7 @@ def approve(session: Session, prefix: str) -> Outcome:
         title = f"task {submission['name']} of {submission['user']}"
         decision = Decision(kind="submission", subject=id_, title=title, terms=tuple(submission_rows(submission)))
         sign_off = SignOff(folder, session.settings.approvals.people)
-        if (pending := sign(sign_off, decision)) is not None:
+        if (pending := sign(sign_off, decision, _other_purposes(session, submission))) is not None:
             return pending
         trail.require(
             "task-approved", actor=caller(), user=submission["user"], data=submission["own_data"], sha256=digest
@@ -81,6 +83,16 @@ def refuse(session: Session, prefix: str) -> Outcome:
     user, program = tasks[id_]
     AuditTrail(folder).record("task-refused", actor=caller(), user=user, sha256=program)
     return DONE
+
+
+def _other_purposes(session: Session, submission: Submission) -> list[str]:
+    """A task on this member's own data needs no purpose, but one that it states must fit."""
+    if not submission["purpose"]:
+        return []
+    with shown_to(session) as shown:
+        stored = [version for data in submission["own_data"] for version in shown.stored(data)]
+        named = [each for each in stored if each.root.hex() == submission["fingerprints"].get(each.data)]
+        return purpose_findings(shown, named, submission["purpose"])
 
 
 def _approval(submission: Submission, title: str, journal: Journal) -> list[Permit]:

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 
 from node.api.arguments import require_none
 from node.api.datasets.column_names import check_header
-from node.api.datasets.registration import NewVersion, inherited_schema_note, opened_content, register_version
+from node.api.datasets.new_version import NewVersion
+from node.api.datasets.registration import inherited_schema_note, opened_content, register_version
 from node.api.datasets.snapshots import Origin, as_stream, size_warning
 from node.api.datasets.stores import local_copy
 from node.api.session import Progress, Session, run_in_thread

@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from node.api.datasets.registration import NewVersion, publish_version, store_version
+from node.api.datasets.new_version import NewVersion
+from node.api.datasets.registration import publish_version, store_version
 from node.api.datasets.versions import read_derivations
 from node.api.errors import InvalidArgument
 from node.api.session import Session, no_progress, run_in_thread

@@ -8,7 +8,7 @@ from node.api.arguments import require_none
 from node.api.data_results import Joined
 from node.api.datasets.column_names import check_header
 from node.api.datasets.derivation import add_derived, deriving, source_notes, stored_rows
-from node.api.datasets.registration import NewVersion
+from node.api.datasets.new_version import NewVersion
 from node.api.datasets.versions import warn_of_outdated
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread

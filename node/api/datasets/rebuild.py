@@ -8,7 +8,7 @@ from node.api.data_results import Joined
 from node.api.datasets import relinking
 from node.api.datasets.conversion import ConversionOptions, make_conversion
 from node.api.datasets.join import JoinOptions, make_join
-from node.api.datasets.registration import NewVersion
+from node.api.datasets.new_version import NewVersion
 from node.api.datasets.versions import permitted_holders, read_derivations, warn_of_outdated
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.session import Session, run_in_thread

@@ -5,13 +5,14 @@ import shlex
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from node.api.arguments import require_none
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.column_names import check_header, new_name_warnings
 from node.api.datasets.covering import covering_grants
+from node.api.datasets.new_version import NewVersion
 from node.api.datasets.versions import warn_of_outdated
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
@@ -29,7 +30,7 @@ from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
 from node.base.read_hints import HEADER
 from node.base.table_formats import TABLE_KINDS, is_compressed
-from node.base.types import Digest, OrgId
+from node.base.types import Digest
 from node.edge.rpc import Outcome
 from node.edge.vault import (
     Content,
@@ -47,21 +48,6 @@ from node.ledger.contracts.contract import view
 COMPRESSED_SINCE = 5
 """Earlier releases could fetch a compressed table, but neither read nor extract it."""
 _HASHED_BYTES = 1 << 20
-
-
-@dataclass(frozen=True, slots=True)
-class NewVersion:
-    """How a version is to be described and stored."""
-
-    name: str
-    label: str
-    purpose: str
-    place: str | None
-    schema: str | None
-    """The schema's full name, with its version."""
-    holders: Sequence[OrgId]
-    inherits_schema: bool = False
-    """Whether the caller has named no schema, so that `schema` is that of the latest version."""
 
 
 async def describe_version(

@@ -157,6 +157,9 @@ class Planner:
                 raise
             self._failed[name] = Suspect(name, ids, error=str(error))
             return None
+        if not target.is_named and all(entry.line not in exclusion.missing for entry in exclusion.recorded):
+            # Nothing shows which ids a restore has lost, and the operator vouches only for the named data sets.
+            return replace(exclusion, missing={})
         return exclusion
 
     def _prepare_descendant(self, name: str, own: Inherited, inheritance: Inheritance) -> Exclusion | None:

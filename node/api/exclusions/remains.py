@@ -21,8 +21,8 @@ def exposure(session: Session, places: Whereabouts) -> Iterator[str]:
     for data, orgs in places.holders.items():
         yield Message.finding(
             "copies-expose-excluded",
-            "{orgs} may have an earlier version of {data}. A member that also gets the new one sees exactly who "
-            "was excluded.",
+            "{orgs} may have an earlier version of {data}. Its replacement would show who was excluded, so a member "
+            "that has fetched the earlier one gets it only after: {lepton permit confirm}",
             orgs=", ".join(orgs),
             data=data,
         )

@@ -6,7 +6,8 @@ from dataclasses import dataclass, replace
 
 from node.api.data_results import Excluded
 from node.api.datasets.derivation import Inherited
-from node.api.datasets.registration import NewVersion, publish_version
+from node.api.datasets.new_version import NewVersion
+from node.api.datasets.registration import publish_version
 from node.api.datasets.uses import Use, uses_of
 from node.api.datasets.versions import permitted_holders
 from node.api.errors import InvalidArgument

@@ -9,7 +9,7 @@ from typing import Final
 from node.analytics.linkage.messages import IDS_MAX, QUOTA_MAX
 from node.api.arguments import require_none
 from node.api.datasets.covering import covering_grants
-from node.api.datasets.registration import NewVersion
+from node.api.datasets.new_version import NewVersion
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.authoring.files.checks.values import name_problems

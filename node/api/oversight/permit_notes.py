@@ -242,7 +242,7 @@ def _remaining_grant(grant: Permit, terms: access.GrantTerms) -> str:
     if terms.releases_rows:
         return Message.finding(
             "rows-remain",
-            "{org} keeps its grant to fetch any usable version of {data}, also a later one. To end that, run: "
+            "{org} keeps its grant to fetch {data}, also in later versions with no further column. To end that, run: "
             "{lepton permit stop} {id}",
             org=grant.orgs[0],
             data=grant.data[0],

@@ -31,14 +31,14 @@ from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.consent.lifecycle.taking_back import withdrawal_for
-from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles, stops_of
+from node.app.consent.lifecycle.withdrawals import ENDS_NOTHING, Withdrawal, WithdrawalFiles, stops_of
 from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.app.folder.vaults import own_records, write_private
 from node.base.codec import decode, encode
-from node.base.messages import Message, edited
+from node.base.messages import Message, edited, has_code
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Name, Permit, Stop, gate
 from node.edge.rpc import PENDING, OperatorError, Outcome
@@ -138,6 +138,8 @@ async def _take_back(session: Session, contract: str, method: str, call: object,
     if outcome.accepted:
         # The journal may have lacked what the ledger has just ended.
         await stopping.follow(permits[:1])
+    if stopping.notes:
+        outcome = replace(outcome, notes=tuple(note for note in outcome.notes if not has_code(note, ENDS_NOTHING)))
     if with_derived:
         await stopping.include_derived(permits)
     further = await stopping.finish(permits)

@@ -94,7 +94,12 @@ ROWS: Final = (
         "tasks.approve",
         APPROVER,
         "records",
-        Method("Allow a waiting task's program, and one run on this member's data.", "Outcome", {"submission": Id}),
+        Method(
+            "Allow a waiting task's program, and one run on this member's data.",
+            "Outcome",
+            {"submission": Id},
+            {"accept": Accept},
+        ),
         has_form=True,
         commands=("task approve",),
     ),

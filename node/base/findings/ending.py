@@ -8,7 +8,7 @@ DECLARED: Final = (
     Declaration(
         "copies-expose-excluded",
         Outcome.INFORMS,
-        "A member that gets a data set before and after an opt-out sees who was excluded.",
+        "A member has a version from before an opt-out. It gets the replacement only if you accept `shows-who-left`.",
     ),
     Declaration(
         "data-set-paused",

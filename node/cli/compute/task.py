@@ -237,6 +237,7 @@ def approve(
     refuse: Annotated[
         bool, typer.Option("--refuse", help="Remove the task instead, or take back its approval.")
     ] = False,
+    accept: Accept = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -272,7 +273,7 @@ def approve(
     require_confirmation(Question(words="Approve this task, and allow its program?", notes=notes), yes=yes, json=json)
     done = f"Approved. {chosen['user']} can now run the task again."
     # By its full id, so that no other task can take the place of the one that was shown.
-    publish(context.obj, lambda member: member.tasks.approve(chosen["id"]), json=json, done=done)
+    publish(context.obj, lambda member: member.tasks.approve(chosen["id"], accept=accept or ()), json=json, done=done)
 
 
 @commands.command()

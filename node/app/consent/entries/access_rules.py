@@ -43,9 +43,9 @@ def granted_by_rule(shown: Shown, basis: access.Basis, latest: Version, now_ms: 
     asked = requested_terms(shown.state, basis, now_ms)
     if asked.agreement is None and AgreementLimit(shown).applies(basis.data, basis.recipient):
         return
-    if not rule_covers(journal, rule, latest, basis.purpose):
+    if not rule_covers(shown, rule, latest, basis.purpose):
         return
-    if asked.agreement is None and not serves_purpose(shown, rule, latest, basis.purpose):
+    if not serves_purpose(shown, rule, latest, basis.purpose, is_agreed=asked.agreement is not None):
         return
     # The ledger adds training to a download if the rule allows that.
     claimed = access.widest_first((*asked.operations, *shown.grant_terms(basis).operations))
@@ -80,13 +80,20 @@ def extended_by_rule(shown: Shown, id_: Digest, number: int, fetch: Digest | Non
         yield replace(grant, options=encode(replace(terms, ruled=tuple(sorted(ruled)))))
 
 
-def rule_covers(journal: Journal, rule: Permit, version: Version, purpose: str) -> bool:
+def rule_covers(shown: Shown, rule: Permit, version: Version, purpose: str) -> bool:
     """Whether the rule's approver saw all that a version has."""
-    return any(scope.covers(journal, version, purpose) for scope in scopes_of(journal, rule.name, version.data))
+    scopes = scopes_of(shown.journal, rule.name, version.data)
+    return any(scope.covers(shown.journal, shown.records, version, purpose) for scope in scopes)
 
 
-def serves_purpose(shown: Shown, rule: Permit, version: Version, purpose: str) -> bool:
-    """A rule accepts nothing by itself. But its approver has accepted the purposes that it names."""
+def serves_purpose(shown: Shown, rule: Permit, version: Version, purpose: str, *, is_agreed: bool) -> bool:
+    """A rule accepts nothing by itself. But its approver has accepted the purposes that it names.
+
+    Releases without scopes recorded no acceptances. So their rules also serve a purpose that `is_agreed`, by an
+    agreement or an existing grant.
+    """
+    if is_agreed and any(scope.is_imported for scope in scopes_of(shown.journal, rule.name, version.data)):
+        return True
     is_named = purpose in allowed_purposes(decode(rules.RuleSet, rule.terms))
     return is_named or not purpose_findings(shown, [version], purpose)
 
@@ -225,7 +232,9 @@ def _allows_stored(shown: Shown, grant: Permit, number: int, now_ms: int, fetch:
     if rule is None or version is None or version.description is None:
         return False
     record = next((each for each in shown.stored(basis.data) if each.root == version.commitment), None)
-    if record is None or not rule_covers(shown.journal, rule, record, basis.purpose):
+    if record is None or not rule_covers(shown, rule, record, basis.purpose):
+        return False
+    if not serves_purpose(shown, rule, record, basis.purpose, is_agreed=True):
         return False
     schema = version.description.schema or ""
     facts = rules.DataFacts(record.name, shown.org, record.kind, record.label, record.purpose, schema, number)

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from node.base.table_formats import STATISTICAL_KINDS
 from node.core.permits import Journal
 from node.edge.vault import Column, Version
+from node.edge.vault.records import Records
 
 LABELS: Final = "(labels and notes)"
 """What every SPSS, Stata or SAS file can have."""
@@ -34,14 +35,29 @@ def version_contents(version: Version) -> tuple[str, ...]:
     return contents_of(version.kind, version.columns, version.extras)
 
 
-def registered_purposes(journal: Journal, version: Version) -> list[Registered]:
-    """Those of a version, and of each version whose rows it has, even a removed one."""
+def registered_purposes(journal: Journal, records: Records | None, version: Version) -> list[Registered]:
+    """Those of a version, and of each version whose rows it has: as its source, or as the original of a copy.
+
+    Copies are found in `records`, all of which this reads.
+    """
     if version.received is not None:
         return []
-    sources = journal.lineage.upstream(version.data, version.copy_of or version.root)
-    purposes = [Registered(version.data, version.purpose)]
-    purposes += [Registered(source.data, source.purpose) for source in sources if source.grant is None]
+    history = [] if records is None else [each for each in records.history() if isinstance(each, Version)]
+    purposes: list[Registered] = []
+    versions = [version]
+    for each in versions:
+        sources = journal.lineage.upstream(each.data, each.copy_of or each.root)
+        purposes.append(Registered(each.data, each.purpose))
+        purposes += [Registered(source.data, source.purpose) for source in sources if source.grant is None]
+        roots = {journal.lineage.original(one.root) for one in (each, *sources)}
+        stored = [one for one in history if journal.lineage.original(one.root) in roots]
+        versions += [one for one in history if one not in versions and any(_is_copy(own, one) for own in stored)]
     return [each for each in dict.fromkeys(purposes) if each.purpose]
+
+
+def _is_copy(version: Version, original: Version) -> bool:
+    has_same_content = bool(version.fingerprint) and version.fingerprint == original.fingerprint
+    return has_same_content and version.name != original.name and version.added_ms >= original.added_ms
 
 
 def _nested_fields(column: Column) -> Iterator[str]:

@@ -25,7 +25,7 @@ def is_within_terms(shown: Shown, grant: Permit, number: int, version: Version) 
     if number in (terms.ruled or ()):
         return True
     scopes = scopes_of(shown.journal, grant.name, basis.data)
-    return any(scope.covers(shown.journal, version, basis.purpose) for scope in scopes)
+    return any(scope.covers(shown.journal, shown.records, version, basis.purpose) for scope in scopes)
 
 
 def shows_who_left(shown: Shown, grant: Permit, version: Version) -> bool:

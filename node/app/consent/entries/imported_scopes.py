@@ -42,7 +42,7 @@ def _scope(shown: Shown, permit: Permit, data: str) -> Scope:
     if seen is None or any(each.transaction is not None and each.order[0] > seen.order[0] for each in older):
         return Scope((), ())
     # Its approver was shown only the columns.
-    scope = scope_of(shown.journal, [replace(seen, extras=())], newest=newest)
+    scope = scope_of(shown.journal, shown.records, [replace(seen, extras=())], newest=newest)
     return replace(scope, first=seen.order[0]) if is_grant else scope
 
 

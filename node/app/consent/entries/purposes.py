@@ -4,7 +4,7 @@ The purposes come from the vault and the journal, because a quorum could forge t
 none here: their owner has decided, and its grant binds them.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from node.app.consent.entries.contents import Registered, registered_purposes
@@ -24,10 +24,7 @@ def purpose_findings(shown: Shown, versions: Iterable[Version], purpose: str) ->
     """What stops a use of these versions for a purpose. An empty one stands for any."""
     purpose = purpose or ANY_PURPOSE
     own = [version for version in versions if version.received is None]
-    if not own:
-        return []
-    history = [] if shown.records is None else [each for each in shown.records.history() if isinstance(each, Version)]
-    known = {each: version.data for version in own for each in _known_purposes(shown, version, history)}
+    known = {each: version.data for version in own for each in _known_purposes(shown, version)}
     return [
         _finding(data, registered, purpose)
         for registered, data in known.items()
@@ -47,22 +44,12 @@ def accepted_purposes(notes: Iterable[str], journal: Journal) -> Iterator[Releas
             yield Release(Name.of(Kind.PROPOSAL, slot.data, "purposes"), slot.key)
 
 
-def _known_purposes(shown: Shown, version: Version, history: Sequence[Version]) -> Iterator[Registered]:
-    """Those of its own rows and its sources, also under an earlier name, and those data sets' purposes today."""
-    sources = shown.journal.lineage.upstream(version.data, version.copy_of or version.root)
-    roots = {version.root, *(source.root for source in sources)}
-    stored = [each for each in history if each.root in roots]
-    originals = [each for each in history if any(_is_copy(one, each) for one in stored)]
-    for each in (version, *originals):
-        for registered in registered_purposes(shown.journal, each):
-            yield registered
-            if (latest := shown.latest(registered.data)) is not None and latest.purpose:
-                yield Registered(registered.data, latest.purpose)
-
-
-def _is_copy(version: Version, original: Version) -> bool:
-    has_same_content = bool(version.fingerprint) and version.fingerprint == original.fingerprint
-    return has_same_content and version.name != original.name and version.added_ms >= original.added_ms
+def _known_purposes(shown: Shown, version: Version) -> Iterator[Registered]:
+    """The registered ones, and those data sets' purposes today."""
+    for registered in registered_purposes(shown.journal, shown.records, version):
+        yield registered
+        if (latest := shown.latest(registered.data)) is not None and latest.purpose:
+            yield Registered(registered.data, latest.purpose)
 
 
 def _is_allowed(journal: Journal, registered: Registered, purpose: str) -> bool:

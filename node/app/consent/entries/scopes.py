@@ -14,6 +14,7 @@ from node.base.codec import decode, encode
 from node.core.permits import Journal, Kind, Name, Release
 from node.core.permits.slots import ScopeSlot
 from node.edge.vault import Version
+from node.edge.vault.records import Records
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,18 +48,21 @@ class Scope:
         """Whether data with these registered purposes may serve the permit's."""
         return self.columns is None or set(map(normal_purpose, registered)) <= {*self.purposes, normal_purpose(purpose)}
 
-    def covers(self, journal: Journal, version: Version, purpose: str) -> bool:
+    def covers(self, journal: Journal, records: Records | None, version: Version, purpose: str) -> bool:
         """Whether a version may leave for the permit's purpose."""
         if version.extras is None or not self.includes(version.order[0]):
             return False
-        registered = (each.purpose for each in registered_purposes(journal, version))
+        registered = (each.purpose for each in registered_purposes(journal, records, version))
         return not self.further(version_contents(version)) and self.allows(registered, purpose)
 
 
-def scope_of(journal: Journal, seen: Sequence[Version], *, first: int = 0, newest: int = 0) -> Scope:
+def scope_of(
+    journal: Journal, records: Records | None, seen: Sequence[Version], *, first: int = 0, newest: int = 0
+) -> Scope:
     """The scope of an approver who has seen these versions."""
     columns = dict.fromkeys(name for version in seen for name in version_contents(version))
-    purposes = {normal_purpose(each.purpose) for version in seen for each in registered_purposes(journal, version)}
+    registered = [each for version in seen for each in registered_purposes(journal, records, version)]
+    purposes = {normal_purpose(each.purpose) for each in registered}
     return Scope(tuple(columns), tuple(sorted(purposes)), first, None, newest)
 
 

@@ -108,7 +108,7 @@ def _seen_versions(shown: Shown, data: str, named: Sequence[int] | None) -> dict
 
 def _scope(shown: Shown, data: str, seen: dict[int, Version]) -> Scope:
     newest = max((version.number for version in shown.stored(data)), default=0)
-    return scope_of(shown.journal, list(seen.values()), newest=newest)
+    return scope_of(shown.journal, shown.records, list(seen.values()), newest=newest)
 
 
 def _purpose_findings(shown: Shown, seen: dict[int, Version], purposes: Iterable[str]) -> list[str]:

@@ -1,6 +1,7 @@
 """Decides whether a grant covers a version, for fetches and tasks alike."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
@@ -17,6 +18,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.vaults import own_records
 from node.base.types import Digest, OrgId
 from node.core.permits import Entry, Journal, Kind, Name, Refusal
+from node.core.permits.slots import DownloadSlot
 from node.edge.vault import Version
 from node.ledger.contracts import access
 
@@ -54,6 +56,9 @@ def why_other_version(shown: Shown, folder: Folder, basis: access.Basis, number:
         return unserved.refusal
     if not grant.family and not scopes_of(shown.journal, grant.name, basis.data):
         return Refusal.DATA_PAUSED  # The daemon is still upgrading the permits.
+    if shown.journal.release(DownloadSlot(number, basis.id).key) is None:
+        # The search for a copy's original reads all records, which is too slow for every chunk.
+        shown = replace(shown, records=own_records(folder, shown.org))
     return None if is_covered(shown, grant, number, version) else Refusal.OTHER_VERSION
 
 

@@ -68,7 +68,7 @@ class Preview:
     compiled: rules.Compiled
     future_members: Sequence[str]
     now_ms: int
-    _served: dict[tuple[str, str], bool] = field(default_factory=dict, init=False)
+    _served: dict[tuple[str, str, bool], bool] = field(default_factory=dict, init=False)
     """By data set and purpose, because each answer reads the vault's records."""
 
     def decisions(self) -> Iterator[ContractDecision]:
@@ -277,16 +277,19 @@ class Preview:
             return False
         if facts.agreement is None and self._limit.applies(data, org):
             return False
-        if facts.agreement is None and not self._serves_purpose(data, facts.purpose):
+        if not self._serves_purpose(data, facts.purpose, is_agreed=facts.agreement is not None):
             return False
         own = replace(facts, counts=own_counts(journal, data, org), budget_percent=budget_percent(journal, data))
         return self.compiled.decide(own, self.compiled.rules.name, 1).outcome is rules.Outcome.ALLOW
 
-    def _serves_purpose(self, data: str, purpose: str) -> bool:
-        if (data, purpose) not in self._served:
+    def _serves_purpose(self, data: str, purpose: str, *, is_agreed: bool) -> bool:
+        use = (data, purpose, is_agreed)
+        if use not in self._served:
             latest = self.shown.latest(data)
-            self._served[data, purpose] = latest is None or serves_purpose(self.shown, self._permit, latest, purpose)
-        return self._served[data, purpose]
+            self._served[use] = latest is None or serves_purpose(
+                self.shown, self._permit, latest, purpose, is_agreed=is_agreed
+            )
+        return self._served[use]
 
 
 def _versions(state: Readable, data: str) -> list[rules.DataFacts]:

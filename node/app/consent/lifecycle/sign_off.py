@@ -46,12 +46,18 @@ class SignOff:
     """One member's rule. Methods block."""
 
     def __init__(self, folder: Folder, people: int) -> None:
+        self.folder = folder
         self.needs_two = people > 1
         self.first_approvals = FirstApprovals(folder)
         self.proposers = Proposers(folder)
         self._trail = AuditTrail(folder)
         self._users = Users(folder)
-        self._journal = journal_of(folder)
+
+    def drop_outdated(self, *, is_restored: bool) -> None:
+        """At the daemon's start. A backup may have first approvals that were refused since."""
+        if is_restored or not self.needs_two:
+            why = "the member was restored, or no longer needs two people"
+            self.first_approvals.drop(lambda _: True, why, by_daemon=True)
 
     def is_barred(self, subject: str) -> bool:
         """Whether the caller proposed this, and therefore may neither approve it nor read its notes on the data."""
@@ -114,7 +120,7 @@ class SignOff:
                     raise self._store(decision, first, notes)
                 self._trail.require("approved-second", actor=caller(), **decision.trail_fields, first=first.name)
             if decision.accepted:
-                self._journal.reconcile(partial(accepted_purposes, notes))
+                journal_of(self.folder).reconcile(partial(accepted_purposes, notes))
         except (OSError, TrailUnwritable) as error:
             raise OperatorRefusal(f"cannot record the approval: {error}") from error
 

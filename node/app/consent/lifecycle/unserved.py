@@ -68,9 +68,10 @@ def _why_declined(shown: Shown, basis: access.Basis) -> str:
         return declines.NOT_ALLOWED
     if not admits(shown.journal, rule, basis.data, basis.recipient):
         return declines.NOT_ADMITTED
-    if latest is not None and not rule_covers(shown.journal, rule, latest, basis.purpose):
+    if latest is not None and not rule_covers(shown, rule, latest, basis.purpose):
         return declines.OUTSIDE_SCOPE
-    if latest is not None and basis.agreement is None and not serves_purpose(shown, rule, latest, basis.purpose):
+    is_agreed = basis.agreement is not None
+    if latest is not None and not serves_purpose(shown, rule, latest, basis.purpose, is_agreed=is_agreed):
         return declines.OTHER_PURPOSE
     return declines.NOT_ALLOWED
 

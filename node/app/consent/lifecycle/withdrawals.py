@@ -23,6 +23,8 @@ from node.ledger.audit import payload_of
 
 _SUFFIX: Final = ".call"
 
+ENDS_NOTHING: Final = "ends-no-approval"
+
 
 @dataclass(frozen=True, slots=True)
 class Withdrawal:
@@ -122,7 +124,8 @@ def missed_permits(shown: Shown, withdrawal: Withdrawal, now_ms: int) -> tuple[s
     if not (is_missed and in_force):
         return ()
     listed = ", ".join(name.id[:8] for name in in_force)
-    return (f"This ends none of your approvals. These {target.plural} can still use your data: {listed}.",)
+    text = "This ends none of your approvals. These {permits} can still use your data: {ids}."
+    return (Message.note(ENDS_NOTHING, text, permits=target.plural, ids=listed),)
 
 
 @dataclass(frozen=True, slots=True)

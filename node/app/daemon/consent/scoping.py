@@ -14,7 +14,6 @@ from node.app.consent.lifecycle.store import JournalFile
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.edge.vault import Vault, VaultError
-from node.edge.vault.records import Records
 from node.engine.capability import Capability
 
 POLL_S: Final = 1.0
@@ -29,7 +28,6 @@ class Scoping(Capability):
     org: OrgId
     state: StateReader
     journal: JournalFile
-    records: Records
     vault: Callable[[], Vault]
 
     async def run(self) -> None:
@@ -44,12 +42,12 @@ class Scoping(Capability):
         with suppress(OSError, *MALFORMED):
             if next(unscoped(self.journal.read()), None) is not None:
                 self.journal.reconcile(
-                    lambda journal: imported_scopes(Shown(self.org, self.state, journal, self.records))
+                    lambda journal: imported_scopes(Shown(self.org, self.state, journal, self.vault().records))
                 )
 
     def _inspect_versions(self) -> None:
         with suppress(OSError):
-            for version in uninspected(self.records):
+            for version in uninspected(self.vault().records):
                 # The self-check reports a version that cannot be read.
                 with suppress(OSError, VaultError):
                     inspect_version(self.vault(), version)

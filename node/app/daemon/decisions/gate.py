@@ -19,11 +19,11 @@ from node.app.consent.lifecycle.withdrawals import withdrawal_of
 from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.transactions import Transactions
 from node.app.folder.first_approvals import Decision, FirstApproval
+from node.app.folder.vaults import own_records
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.edge.rpc import OperatorRefusal, Outcome
 from node.edge.rpc.actor import caller
-from node.edge.vault.records import Records
 from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
 from node.ledger.contracts.studies import StudyView
@@ -43,7 +43,6 @@ class DecisionGate(Capability):
     transactions: Transactions
     withdrawals: Withdrawals
     seen: SeenTerms
-    records: Records
 
     def status(self) -> Mapping[str, Any]:
         waiting = self.sign_off.first_approvals.all() if self.sign_off.needs_two else []
@@ -115,7 +114,7 @@ class DecisionGate(Capability):
         return is_open(self._shown(), decision)
 
     def _shown(self) -> Shown:
-        return Shown(self.org, self.state, self.journal.read(), self.records)
+        return Shown(self.org, self.state, self.journal.read(), own_records(self.sign_off.folder, self.org))
 
     async def _propose(self, contract: str, method: str, payload: bytes) -> Outcome:
         outcome = await self.transactions.submit(contract, method, payload, None)

@@ -19,7 +19,7 @@ from node.edge.rpc import shapes
 from node.engine.capability import Capability
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import touches, view
-from node.ledger.system import last_set_change, quorums
+from node.ledger.system import SET_PREFIX, last_set_change, quorums
 
 log = structlog.get_logger()
 
@@ -46,6 +46,10 @@ def _last_change(chain: Digest, state: StateReader, blocks: ChainReader) -> Dige
     return ZERO_DIGEST if certified is None else certified.header.digest
 
 
+def _names_voters(writes: Writes) -> bool:
+    return any(key.startswith(SET_PREFIX) for key, _ in writes.state)
+
+
 class RosterReport(Capability):
     """Puts the roster into the status, and into the log when it changes."""
 
@@ -61,7 +65,8 @@ class RosterReport(Capability):
         self._logged: shapes.Roster | None = None
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
-        if touches(writes, membership.NAME):
+        # The voters can change in a later block than the membership does.
+        if writes is None or touches(writes, membership.NAME) or _names_voters(writes):
             self._roster = None
         is_logged = self._roster is not None and self._roster == self._logged
         if is_logged or self._is_behind() or not self._admission.is_complete:
