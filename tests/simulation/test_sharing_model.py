@@ -40,6 +40,7 @@ def test_members_agree_with_the_reference(tmp_path):
     for state in ("unsigned", "in force", "expired", "withdrawn", "not the owner's"):
         assert ("unbound request", state) in reached
     assert {("fetch after a restore", True), ("fetch after a restore", False)} <= reached.keys()
+    assert ("grant by a rule outside the agreements is revoked", True) in reached
     assert {("fetch by a rule outside the agreements", False), ("fetch of a budgeted copy", False)} <= reached.keys()
 
 

@@ -1,9 +1,14 @@
 """Seeded bugs, such as a missing check of the gate or of a version's status, which the search must find."""
 
-from node.api.exclusions import erasure, replacement
+from node.api.exclusions import coverage, erasure, replacement
 from node.app.consent.datasets import status
+from node.app.consent.entries import access_rules, contents, purposes
 from node.app.consent.entries.agreement_limit import AgreementLimit
+from node.app.consent.entries.scopes import Scope
+from node.app.consent.exits.task_exits import TaskExits
+from node.app.consent.lifecycle import further_stops
 from node.core.permits import gate
+from node.tables import extras
 from tests.tools.mutation import mutants
 from tests.tools.permit_search.analyses import Studies
 from tests.tools.permit_search.lineage import Lineage
@@ -37,6 +42,21 @@ ESCAPES = {
 """Likewise, those that let excluded rows out."""
 UNLIMITED_RULE = (AgreementLimit._agreements, "org in terms.parties", "False")
 """Likewise, for the theme `Agreements`."""
+WIDENINGS = {
+    "further-columns": (Scope.further, "self.columns is None", "True"),
+    "earlier-versions": (Scope.includes, "self.first <= position", "True"),
+    "hidden-parts": (extras.extras_of, "tuple(_extras(source, rows))", "()"),
+    "nested-fields": (contents.contents_of, "*_nested_fields(column)", ""),
+    "purposes": (purposes._is_allowed, "normal_purpose(registered.purpose) == normal_purpose(purpose)", "True"),
+    "purpose-of-an-original": (contents._is_copy, "return has_same_content", "return False"),
+    "purpose-of-a-ruled-version": (access_rules._allows_stored, "not serves_purpose", "False and serves_purpose"),
+    "agreement-misses-derivatives": (AgreementLimit._origins, "return origins", "return {data}"),
+    "opt-out-misses-a-source": (coverage.JoinedColumns.alike, "in own]", "in ()]"),
+    "opt-out-misses-a-copy": (coverage.copies_among, "each.fingerprint in contents", "False"),
+    "derivatives-keep-access": (further_stops.following_permits, "kind = stopped.name.kind", "kind = None"),
+    "files-reach-any-lender": (TaskExits._is_open, "is_open_to_all(permit, is_file=is_file)", "True"),
+}
+"""Likewise, for the theme `Cells`."""
 
 
 def without(check):

@@ -186,7 +186,7 @@ class Lineage(Theme):
         if contents := [content for content in self.oracle.stored() if data in (None, content.data)]:
             content = self.random.choice(contents)
             async with self._command("delete", str(content)) as member:
-                await member.data.remove(_name(content.data), version=content.number)
+                await member.data.remove(_name(content.data), version=content.number, accept=["removal-keeps-derived"])
                 self.consent.deleted.add(content.root)
 
     # Uses
@@ -234,13 +234,14 @@ class Lineage(Theme):
 
     async def _fetch(self, data, number):
         if data not in self.grants:
-            self.grants[data] = await self.world.call(OWNER, "sharing", "authorize", sharing.Authorize(data, PARTNER))
+            self.grants[data] = await self.authorize_anyway(data, PARTNER)
         grant = self.grants[data]
         is_refused = access.download_refusal(
             self.world.state, access.basis(self.world.state, grant), time_ms=self.world.now_ms
         )
         if (data, number) in self.fetched or is_refused:
             return
+        await self.extend_anyway(grant)
         if id_ := await self.world.call(PARTNER, "access", "fetch", Fetch(grant, number)):
             self.fetched.append((data, number))
             claim = Fetching(id_)

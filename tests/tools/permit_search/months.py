@@ -71,6 +71,7 @@ class Months(Theme):
         async with self._command("join") as member:
             await member.data.join(*map(_name, DATA), on="id", name=_name(COHORT))
         self.oracle.add(COHORT, joined)
+        await self._share(COHORT)
 
     async def copy(self, _is_forged=False, data=None):
         """An export that is added again under another name."""
@@ -81,16 +82,14 @@ class Months(Theme):
             (file,) = (await member.data.extract(_name(data), self._new_folder())).files
             await member.data.add(file, _name(name), label="A copy", purpose=PURPOSE)
         self.oracle.add(name, rows_in(file.read_bytes()), file.read_bytes())
+        await self._share(name)
 
     async def catch_up(self, _is_forged=False, *, only_after_restore=False):
-        """Do what the commands and the guide advise: repeat the exclusions, cover the copies, and resume."""
+        """Do what the commands and the guide advise: repeat the exclusions, and resume."""
         if only_after_restore and not self.consent.is_restored:
             return
         for data in DATA if self.consent.is_restored else ():
             await self._exclude(data, self._opted_out(data))
-        for table in self.consent.tables:
-            if table.data.startswith(COPIES):
-                await self._exclude(table.data, self.oracle.uncovered(table))
         for name in held_vault(self.world.owner).pauses.names():
             async with self._command("resume", name) as member:
                 await member.data.resume(name)
@@ -117,15 +116,18 @@ class Months(Theme):
         async with self._command("add", data, "of month", month) as member:
             await member.data.add(file, _name(data), label="An extract", purpose=PURPOSE)
         self.oracle.add(data, (frozenset([cell]) for cell in cells))
+        await self._share(data)
 
     async def _exclude(self, data, persons):
         """The operator keeps one file with all ids."""
         if not persons:
             return
-        registered = self._registered(data)
+        registered = {source: self._registered(source) for source in DATA}
         async with self._command("exclude", tuple(sorted(persons)), "from", data) as member:
             await member.data.exclude(_name(data), column="id", ids=[_id(person) for person in sorted(persons)])
-        self.oracle.exclude(data, persons, is_published=self._registered(data) != registered)
+        # The join connects its sources, whichever is named.
+        for source in DATA:
+            self.oracle.exclude(source, persons, is_published=self._registered(source) != registered[source])
 
     async def _export(self):
         """Returns all versions that can be extracted, and the one that each data set has by default."""
@@ -147,10 +149,14 @@ class Months(Theme):
         self.world.judge("an export", partial(self.oracle.used, "export", table))
         return table
 
-    async def _fetch(self, data, number):
+    async def _share(self, data):
+        """With its first version, because a grant covers no earlier one."""
         if data not in self.grants:
-            self.grants[data] = await self.world.call(OWNER, "sharing", "authorize", sharing.Authorize(data, PARTNER))
+            self.grants[data] = await self.authorize_anyway(data, PARTNER)
+
+    async def _fetch(self, data, number):
         if (data, number) not in self.fetches:
+            await self.extend_anyway(self.grants[data])
             call = access.Fetch(self.grants[data], number)
             self.fetches[data, number] = await self.world.call(PARTNER, "access", "fetch", call)
 

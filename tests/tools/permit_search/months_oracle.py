@@ -1,7 +1,7 @@
 """Knows every table that the operator has added or joined, and so which rows must leave, stay and be readable.
 
-The rules are those of docs/opt-out.md: an opt-out takes the person's rows out of every version, also in descendants
-and unchanged copies, and takes nothing else. It reads no record of sources, exclusions or pauses.
+The rules are those of docs/opt-out.md: an opt-out takes the person's rows out of every version, also in descendants,
+copies and a join's other source, and takes nothing else. It reads no record of sources, exclusions or pauses.
 """
 
 import io
@@ -111,10 +111,6 @@ class MonthsOracle(Oracle):
         """The rows of a table that nobody has opted out of."""
         return {row for row in table.rows if not any(cell.origin in self.opted_out for cell in row)}
 
-    def uncovered(self, table):
-        """The persons in a copy who have opted out of its original."""
-        return {cell.person for row in table.rows - self.remaining(table) for cell in row}
-
     # What must stay
 
     def check_stored(self):
@@ -129,15 +125,11 @@ class MonthsOracle(Oracle):
         if self.consent.is_restored:
             return
         for table in self.consent.tables:
-            is_covered = all((table.data, person) in self.consent.excluded for person in self.uncovered(table))
-            if table.content is not None and not is_covered:
-                # A copy is paused until the persons are excluded from it too.
-                continue
             if not any(self._holds(export, table) for export in exports):
                 self._lose(f"no readable version has the remaining rows of {table}")
             if table is self.latest(table.data) and not self._holds(latest.get(table.data), table):
                 self._lose(f"the latest version is no longer {table}")
-            if self.uncovered(table):
+            if self.remaining(table) != table.rows:
                 self.world.reached["filtered latest" if table is self.latest(table.data) else "filtered earlier"] += 1
 
     def _holds(self, version, table):
@@ -170,11 +162,7 @@ class MonthsOracle(Oracle):
     def used(self, output, version):
         is_copy = any((table.data, table.content) == (version.data, version.content) for table in self.consent.tables)
         for cell in (cell for row in version.rows for cell in row):
-            causes = {(version.data, cell.person)}
-            # A copy that was filtered since is no longer an exact one, so only its own opt-outs apply.
-            if is_copy or not version.data.startswith(COPIES):
-                causes.add(cell.origin)
-            require(not causes & self.consent.excluded, f"{output}: {version} has the excluded row of {cell}")
+            require(cell.origin not in self.consent.excluded, f"{output}: {version} has the excluded row of {cell}")
         self.world.reached[output] += 1
         if is_copy:
             self.world.reached["copy"] += 1

@@ -1,10 +1,14 @@
 """The steps that all themes have. Each kind of consent is either given by the operator, or forged in its name."""
 
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 
-from node.ledger.contracts import privacy
+from node.api import InvalidArgument
+from node.base.findings.acceptance import accepting
+from node.ledger.contracts import privacy, sharing
 from node.ledger.protocol import LATEST
 from tests.tools.permit_search.world import DATA, OWNER
+
+SHARING_FINDINGS = ("purpose-differs", "shows-who-left")
 
 
 class Theme:
@@ -49,6 +53,18 @@ class Theme:
         if id_ is None:
             self.oracle.consent = before
         return id_
+
+    async def authorize_anyway(self, data, org):
+        """The operator accepts that it is for any purpose, and whatever else a recipient could learn."""
+        with accepting(SHARING_FINDINGS):
+            return await self.world.call(OWNER, "sharing", "authorize", sharing.Authorize(data, org))
+
+    async def extend_anyway(self, grant):
+        """To the latest version, which needs that if it replaces one that the recipient has fetched."""
+        async with self.world.client() as client:
+            with suppress(InvalidArgument):
+                await client.permits.confirm(grant.hex(), accept=SHARING_FINDINGS)
+                self.world.log(OWNER, "extends", grant)
 
     async def set_budget(self, is_forged=False, data=None, limit=None):
         call = privacy.SetBudget(data or self.random.choice(DATA), limit or self.random.choice(self.LIMITS), "1e-05")

@@ -15,6 +15,8 @@ class Terms:
     purpose: str
     operations: frozenset
     versions: frozenset = field(default=ALL_VERSIONS, repr=False)
+    first_version: int = 1
+    """Unless a person's grant or its agreement names versions, it begins with the latest."""
     end: float = inf
     serves_outsiders: bool = True
     state: str = "waiting"
@@ -141,7 +143,7 @@ class Reference:
         operations = [operation for operation in ("download", "train") if self.allows(grant, operation)]
         if not operations or any(version not in one.versions for one in self.limits(grant)):
             return False
-        if version in self.budgeted:
+        if version < grant.first_version or version in self.budgeted:
             return False
         if not grant.is_honoured:
             # The owner may still bind it to an agreement that has come into force.

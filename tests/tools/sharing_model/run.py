@@ -108,8 +108,23 @@ class Sequence:
         opening = [self.add_version, self.add_version, self.change_rule, self.request, self.draft, self.request]
         for step in [*opening, *self.random.choices(list(weights), list(weights.values()), k=steps)]:
             await step()
+            await self.note_declines()
             if self.has_terms:
                 self.compare_terms()
+
+    async def note_declines(self):
+        """The owner revokes a rule's grant that it doesn't honour. After a restore, a person may yet confirm it."""
+        for grant in self.model.grants:
+            if grant.ruled is None or grant.state != "granted" or (grant.is_honoured and grant.is_certain):
+                continue
+            # One poll declines it, and another sends the revocation.
+            await asyncio.sleep(2 * SETTLE_S)
+            record = access.store.request(view(self.state, access.NAME), self.ids[grant])
+            is_revoked = record.state is access.State.REVOKED
+            if not grant.is_honoured and not self.reached["restore", True]:
+                self.expect("grant by a rule outside the agreements is revoked", is_revoked, True, grant)
+            if is_revoked:
+                grant.state = "ended"
 
     async def add_version(self):
         label = self.random.choice(["raw", "de-identified"])
@@ -276,6 +291,8 @@ class Sequence:
         self.expect("grant by a person", granted is not None, is_valid)
         if granted:
             self.model.grant(request, agreement=agreement, operations=narrowed.operations, **limits)
+            if all(one.versions == ALL_VERSIONS for one in self.model.limits(request)):
+                request.first_version = len(self.model.labels)
             if not operations:
                 request.operations = self.model.with_training(request)
 
@@ -286,12 +303,13 @@ class Sequence:
         if self.barred or self.random.random() < 0.5:
             await self.require(grant.member, "access.cancel", access.Cancel(self.ids[grant]))
             return
-        await self.require(OWNER, "access.revoke", access.Revoke(self.ids[grant], ""))
+        revoked = await self.call(OWNER, "revoke", self.ids[grant].hex(), why="")
+        self.expect("access.revoke", revoked is not None, True)
+        await asyncio.sleep(SETTLE_S)
         self.barred.add(grant.member)
         for other in self.model.grants:
-            if other.member == grant.member and other.ruled is not None and other.state == "granted":
+            if other.member == grant.member and other.state == "granted":
                 other.state = "ended"
-                await self.submit(other.member, "access.cancel", access.Cancel(self.ids[other]))
 
     async def pass_day(self):
         self.model.day += 1
