@@ -49,7 +49,7 @@ def registered_purposes(journal: Journal, records: Records | None, version: Vers
         sources = journal.lineage.upstream(each.data, each.copy_of or each.root)
         purposes.append(Registered(each.data, each.purpose))
         purposes += [Registered(source.data, source.purpose) for source in sources if source.grant is None]
-        roots = {journal.lineage.original(one.root) for one in (each, *sources)}
+        roots = {journal.lineage.original(root) for root in (each.root, *(source.root for source in sources))}
         stored = [one for one in history if journal.lineage.original(one.root) in roots]
         versions += [one for one in history if one not in versions and any(_is_copy(own, one) for own in stored)]
     return [each for each in dict.fromkeys(purposes) if each.purpose]
