@@ -39,7 +39,7 @@ JOB = WORK | {
     "privacy_cost": None,
     "aggregation": {"secure": True, "rule": "fedavg", "bits": 24, "momentum": 0, "max_update": None},
 }
-DATA = ChosenData("north/patients", 2, ("Heart  Research",))
+DATA = ChosenData("north/patients", 2)
 BOTH = pytest.mark.parametrize(("review_of", "work"), [(study_review, STUDY), (job_review, JOB)], ids=["study", "job"])
 
 
@@ -69,14 +69,6 @@ def test_a_secure_job_says_what_16_bits_disclose():
     (warning,) = job_review(JOB | {"aggregation": JOB["aggregation"] | {"bits": 16}}, DATA).warnings
 
     assert "can show how many members changed a parameter" in warning
-
-
-@BOTH
-def test_another_registered_purpose_is_shown_with_the_proposals(review_of, work):
-    (warning,) = review_of(work | {"purpose": "insurance pricing"}, DATA).warnings
-
-    assert warning.fields == {"data": "north/patients", "registered": "Heart  Research", "purpose": "insurance pricing"}
-    assert review_of(work, ChosenData("north/rows", 1, ("",))).warnings == ()
 
 
 @BOTH

@@ -72,6 +72,9 @@ def plain_job():
 class Desk:
     """bob's, with ada's rows in his vault, fetched on a grant to download."""
 
+    records = SimpleNamespace(history=tuple)
+    """He has registered no data of his own."""
+
     def __init__(self) -> None:
         self.bench = ContractBench(ACCESS, ("ada", "bob"))
         self.bench.call("ada", "register", Register("rows", ROOT), contract=SHARING)
@@ -383,7 +386,7 @@ class Mounter(Desk):
         self.outputs, self.mounted, self.may_reply = job_outputs(folder, JOB), None, asyncio.Event()
         self.has_read = asyncio.Event()
         self.may_reply.set()
-        self.approvals = Approvals("bob", folder, self.bench.state, self, self, None, SimpleNamespace(bytes=os.urandom))
+        self.approvals = Approvals("bob", folder, self.bench.state, self, self, Desk, SimpleNamespace(bytes=os.urandom))
 
     async def statistics(self, job, recipe, path):
         self.mounted = self.mounted or await asyncio.to_thread(path.read_text)
