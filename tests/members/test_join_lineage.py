@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 from typer.testing import CliRunner
 
-from node.api import InvalidArgument, Member
+from node.api import FindingError, InvalidArgument, Member
 from node.app.consent.datasets.outdated import Derivations
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.released_lineage import imported_lineage
@@ -211,11 +211,10 @@ async def test_study_on_a_join_is_reviewed_audited_and_refreshed_by_its_sources(
         await member.data.remove("visits", accept=["removal-keeps-derived"])
         study = (await net.propose(EXACT, owners=("m1",))).hex()
         await member.studies.approve(
-            study, data_set="cohort", accept_exact=True, follow=True, accept=["levels-published"]
+            study, data_set="cohort", accept_exact=True, follow=True, accept=["levels-published", "purpose-differs"]
         )
 
-        for warnings in (notes, questions[-1].review.warnings):
-            assert named(warnings, "source-purpose-differs", "registered") == ["billing", "care"]
+        assert named(questions[-1].review.warnings, "purpose-differs", "registered") == ["billing", "care"]
         await member.stats.count()
         (summary,) = (await member.audit.trail(data="visits"))["summary"]
         assert (summary["data"], summary["queries"]) == ("m1/cohort", 1)
@@ -241,9 +240,9 @@ async def test_study_on_a_join_is_reviewed_audited_and_refreshed_by_its_sources(
         async with owner(net.cluster["m2"]) as other:
             asked = await other.requests.ask("m1/cohort", purpose="billing", operation="train")
         await net.cluster.until_height(asked.height)
-        notes.clear()
-        await member.requests.grant(asked.id)
-        assert named(notes, "source-purpose-differs", "registered") == ["care", "teaching"]
+        with pytest.raises(FindingError) as stop:
+            await member.requests.grant(asked.id)
+        assert named(stop.value.message.findings, "purpose-differs", "registered") == ["tests", "teaching"]
 
 
 @pytest.mark.tier("release")
@@ -291,8 +290,7 @@ async def test_removed_source_leads_to_its_joins_and_reused_names_warn_of_grants
         await add(member, "visits", VISITS)
         await member.data.join("persons", "visits", on=ON, name="cohort")
         for name in ("visits", "cohort"):
-            await member.sharing.authorize(name, "m2")
-        assert named(notes, "source-purpose-differs", "source") == ["m1/persons", "m1/visits"]
+            await member.sharing.authorize(name, "m2", accept=["purpose-differs"])
         await member.data.remove("visits", accept=["removal-keeps-derived"])
 
         for command in (member.data.show, member.data.remove):
