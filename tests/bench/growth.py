@@ -156,7 +156,7 @@ async def _transfers(cluster: ProcessCluster, members: Sequence[Member], count: 
         name, turn = f"noise-{done}", 1 + done % (len(members) - 1)
         await asyncio.to_thread(write_noise, file, DATASET_BYTES)
         await owner.data.add(file, name, label="Noise", purpose="a benchmark")
-        authorized = await owner.sharing.authorize(name, cluster.orgs[turn])
+        authorized = await owner.sharing.authorize(name, cluster.orgs[turn], accept=["purpose-differs"])
         await _until_height(cluster, authorized.height)
         sharing = members[turn].sharing
         *_, last = [step async for step in sharing.until_here(await sharing.fetch(f"{cluster.orgs[0]}/{name}"))]

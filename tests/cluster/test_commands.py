@@ -180,7 +180,7 @@ def test_data_is_authorised_shared_and_refused_in_words(pair):
     pair.lepton("east", *added)
     assert "same data" in pair.raised("east", *added)
     early = pair.refused("east", "data", "share", "rows", data, "--to", "west", "--yes")
-    pair.lepton("east", "data", "authorize", "rows", "--to", "west", "--yes")
+    pair.lepton("east", "data", "authorize", "rows", "--to", "west", "--accept", "purpose-differs", "--yes")
     shared = pair.json("east", "data", "share", "rows", data, "--to", "west", "--yes")
     pair.lepton("east", "data", "unauthorize", "rows", "--to", "west")
     late = pair.raised("east", "data", "share", "rows", data, "--to", "west", "--yes")

@@ -105,7 +105,7 @@ def net(tmp_path_factory, tools, postgres_server):
 
 
 def test_recipient_gets_the_rows_but_nobody_gets_the_query_url_or_password(net, tools, tmp_path):
-    net.json("data", "authorize", "patients", "--to", "west", "--yes")
+    net.json("data", "authorize", "patients", "--to", "west", "--accept", "purpose-differs", "--yes")
     net.run("data", "fetch", "east/patients", "--yes", org="west")
     net.run("data", "extract", "east/patients", "--to", tmp_path, org="west")
     tools.wait_for(lambda: list(net.site.folder("west").rglob("*.record")), "the replica")

@@ -409,7 +409,8 @@ async def share_data(network: MixedNetwork, owner: str, recipient: str) -> None:
     rows.write_text(f"site,beds\n{owner},120\n")
     copy = network.site.root / f"from-{owner}"
     await add_data_set(network, owner, "beds", rows)
-    await network.lepton(owner, "data", "authorize", "beds", "--to", recipient, "--yes")
+    any_purpose = () if owner in network.old else ("--accept", "purpose-differs")
+    await network.lepton(owner, "data", "authorize", "beds", "--to", recipient, *any_purpose, "--yes")
     await network.site.same_head()
 
     await network.lepton(recipient, "data", "fetch", f"{owner}/beds", "--yes")

@@ -80,7 +80,8 @@ def test_tasks_survive_a_killed_and_a_paused_runner_and_statistics_move_no_rows(
             words = ("--name", "patients", "--label", "Patients", "--purpose", PURPOSE, "--yes")
             typed(site.folder(share.org), "data", "add", share.train, *words)
             if share.org != owner:
-                typed(site.folder(share.org), "data", "authorize", "patients", "--to", owner, "--yes")
+                words = ("--to", owner, "--accept", "purpose-differs", "--yes")
+                typed(site.folder(share.org), "data", "authorize", "patients", *words)
         # An authorization returns once its own member has the block, which the task's owner may still lack.
         asyncio.run(site.same_head())
         counted = json.loads(typed(site.folder(owner), "task", "run", "--yes", statistics, "--json"))

@@ -9,7 +9,7 @@ from node.api.oversight.permit_text import expiry_text, limits_text, recipients_
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.app.text.timestamps import iso
 from node.base.messages import Message
-from node.cli.basics import Accept, Json, WithDerived, print_json, print_table, print_text, suggest
+from node.cli.basics import INTEGER_MAX, Accept, Json, WithDerived, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, OutsideAgreement, call_member, publish
 
 commands = typer.Typer(no_args_is_help=True, help="See who may use your data now, and stop or confirm it.")
@@ -109,7 +109,8 @@ def confirm(
     context: typer.Context,
     permit: PermitId,
     version: Annotated[
-        int | None, typer.Option(help="The version to which a grant is extended. Default: the latest.")
+        int | None,
+        typer.Option(min=1, max=INTEGER_MAX, help="The version to which a grant is extended. Default: the latest."),
     ] = None,
     outside_agreement: OutsideAgreement = False,
     comment: Comment = "",

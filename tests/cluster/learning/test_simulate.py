@@ -170,7 +170,7 @@ def test_a_script_that_discards_the_global_model_fails_and_writes_none(write_scr
 
     error = json.loads(ended.stdout)
     assert (ended.returncode, error["code"]) == (1, "weights-reloaded")
-    assert "north: round 2: the script sets" in error["error"]
+    assert "all sites: round 2: the script sets" in error["error"]
     assert error["error"].endswith("add --accept weights-reloaded")
     assert not (tmp_path / "model.pt").exists()
 

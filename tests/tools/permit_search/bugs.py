@@ -30,7 +30,11 @@ BUGS = {
 }
 """The theme that finds each, how the check's source begins, and the seed to try first."""
 LOSSES = {
-    "earlier-month-is-not-replaced": (replacement.replace_paused, "records, name):", "records, name)[:1]:"),
+    "earlier-month-is-not-replaced": (
+        replacement.replace_paused,
+        "not finding.is_replaceable",
+        "not finding.is_replaceable or not _is_latest(vault, version)",
+    ),
     "earlier-month-becomes-the-latest": (replacement.add_replacement, "None if is_registrable else version", "None"),
     "last-copy-is-erased": (erasure.erase, "_except(versions, staying)", "versions"),
 }

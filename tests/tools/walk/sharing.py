@@ -188,7 +188,8 @@ class SharingStory:
         write_noise(self._root / "scans.npz", SCANS_BYTES)
         arguments = ("--name", "scans", "--label", "Scans", "--purpose", "heart research", "--yes")
         shell.run(OWNER, "data", "add", "scans.npz", *arguments)
-        authorised = shell.run(OWNER, "data", "authorize", "scans", "--to", PARTNER, "--yes", "--verbose")
+        arguments = ("--to", PARTNER, "--accept", "purpose-differs", "--yes", "--verbose")
+        authorised = shell.run(OWNER, "data", "authorize", "scans", *arguments)
         self._at(authorised, PARTNER)
         first = asyncio.run(self._begun_and_killed())
         kept = {path: path.stat().st_mtime_ns for path in self._received()}

@@ -68,7 +68,7 @@ def _finding(data: str, registered: Registered, purpose: str) -> str:
     if data != registered.data:
         through = Message.note("purpose-through", " Its rows are in {data}.", data=data)
     return Message.finding(
-        OTHER_PURPOSE,
+        "purpose-differs",
         "{source} is registered for “{registered}”, but would be used for “{purpose}”.{through}",
         source=registered.data,
         registered=registered.purpose,
