@@ -107,7 +107,7 @@ async def test_two_members_exchange_sums_that_exceed_a_message(tmp_path):
     recipe = tree_recipe(max_depth=7, max_bin=256) | {"columns": columns}
     async with tree_members(tmp_path, 2) as network:
         for seed, file in enumerate(network.files.values()):
-            rows = ([*((row * (2 * at + 3) + seed) % 2003 for at in range(24)), row % 2] for row in range(2000))
+            rows = ([*((row * (2 * at + 3) + seed) % 2003 for at in range(24)), row % 2] for row in range(7, 2007))
             lines = [[*(column["name"] for column in columns), "late"], *rows]
             file.write_text("".join(",".join(map(str, line)) + "\n" for line in lines))
         sizes = []

@@ -181,8 +181,8 @@ async def test_people_see_whether_an_agreements_limits_apply(tmp_path):
     warned = [any(has_code(note, code) for note in question.notes for code in codes) for question in net.questions]
     assert warned == [False, False, True, True]
     assert [(permit["terms"]["versions"], permit["expires_ms"]) for permit in permits] == [
-        ("only version 2", terms.expires_ms),
-        ("all versions, including later ones", None),
+        ("only version 2, with no other columns than: age", terms.expires_ms),
+        ("the latest version at the time of the grant, and later ones, with no other columns than: age", None),
     ]
 
 

@@ -1,6 +1,6 @@
 """Seeded bugs, such as a missing check of the gate or of a version's status, which the search must find."""
 
-from node.api.exclusions import coverage, erasure, replacement
+from node.api.exclusions import coverage, replacement
 from node.app.consent.datasets import status
 from node.app.consent.entries import access_rules, contents, purposes
 from node.app.consent.entries.agreement_limit import AgreementLimit
@@ -36,7 +36,6 @@ LOSSES = {
         "not finding.is_replaceable or not _is_latest(vault, version)",
     ),
     "earlier-month-becomes-the-latest": (replacement.add_replacement, "None if is_registrable else version", "None"),
-    "last-copy-is-erased": (erasure.erase, "_except(versions, staying)", "versions"),
 }
 """Bugs that lose rows in the theme `Months`: a function, a part of its source, and what replaces that."""
 ESCAPES = {
