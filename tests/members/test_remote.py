@@ -206,7 +206,8 @@ async def test_a_table_job_is_drafted_trained_and_used_from_the_command_line(lap
         monkeypatch.setenv("LEPTON_TOKEN", token_of(member, "ana", "analyst"))
         approver = {"LEPTON_TOKEN": token_of(member, "bea", "approver")}
 
-        await command("job", "new", write_table("sample.csv"), "--label", "disease", "--model", "trees")
+        options = ("--label", "disease", "--model", "trees", "--purpose", "research")
+        await command("job", "new", write_table("sample.csv"), *options)
         await command("job", "check", "job.toml", "--data", "sample.csv", "--rounds", 2)
         job = re.search(r"Proposed job (\w+)", await command("job", "propose", "job.toml", "--rounds", 2))[1]
         await command("job", "approve", job, "--yes", "--dataset", "patients", **approver)
@@ -240,7 +241,7 @@ async def test_the_other_commands_work_without_a_folder(laptop, tmp_path):
             # The daemon logs to the same stream.
             return re.search(r'"transaction": "(\w+)"', await run(f"{line} --json"))[1]
 
-        await run(f"job new {write_table('sample.csv')} --label disease --model trees")
+        await run(f"job new {write_table('sample.csv')} --label disease --model trees --purpose research")
         await run(f"job withdraw {await proposed('job propose job.toml')}")
         await run(f"job refuse {await proposed('job propose job.toml')} --why no", bea)
         job = await proposed("job propose job.toml --rounds 2")
@@ -260,7 +261,7 @@ async def test_the_other_commands_work_without_a_folder(laptop, tmp_path):
         study = await proposed("study propose study.toml")
         await run(f"study show {study} --out edited.toml")
         amended = await proposed(f"study amend {study} --file edited.toml --cohort older --where 'age >= 50'")
-        await run(f"study approve {amended} --dataset patients --yes", bea)
+        await run(f"study approve {amended} --dataset patients --accept purpose-differs --yes", bea)
         assert '"rows": 120' in await run("stats count --cohort older --out count.xlsx --json")
         assert '"rows": 240' in await run("stats count --data sample.csv --json")
         await run(f"study withdraw {amended}", bea)
