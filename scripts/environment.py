@@ -27,9 +27,8 @@ ROOT = Path(__file__).resolve().parent.parent
 LOCK = ROOT / "deploy" / "requirements.lock"
 LOCK_STAMP = "lock.sha256"
 TOOLS_STAMP = "tools.installed"
-PYTHON_MIN = (3, 11)
 # cel-expr-python has no wheels for later versions.
-PYTHON_MAX = (3, 14)
+PYTHON = (3, 14)
 # torch has no wheels for earlier versions.
 MACOS_MIN = 14
 CPU_INDEX = "https://download.pytorch.org/whl/cpu"
@@ -100,7 +99,7 @@ def enter(*, tools: bool = True) -> None:
     if Path(sys.prefix) == home and _is_ready(home, tools=tools):
         sys.path.insert(0, str(ROOT))
         return
-    if not PYTHON_MIN <= sys.version_info[:2] <= PYTHON_MAX:
+    if sys.version_info[:2] != PYTHON:
         _enter_supported_python()
     require_supported_mac()
     try:
@@ -184,7 +183,7 @@ def _create(home: Path) -> None:
     try:
         builder.create(home)
     except subprocess.CalledProcessError:
-        sys.exit("Python's venv module cannot install pip here; on Debian: apt-get install python3-venv")
+        sys.exit("Python's venv module cannot install pip here; on Debian: apt-get install python3.14-venv")
     installer = select_installer(home)
     install_torch(installer)
     _say("installing Lepton and its other dependencies")
@@ -251,16 +250,16 @@ def _pinned(name: str) -> str:
 
 
 def _enter_supported_python() -> None:
-    for minor in range(PYTHON_MIN[1], PYTHON_MAX[1] + 1):
-        found = shutil.which(f"python3.{minor}")
-        if found:
-            _restart_with(found)
+    version = f"{PYTHON[0]}.{PYTHON[1]}"
+    found = shutil.which(f"python{version}")
+    if found:
+        _restart_with(found)
     # Don't send the user to install a Python that would not help.
     require_supported_mac()
-    cause = ", for which the dependency cel-expr-python has no wheel" if sys.version_info[:2] > PYTHON_MAX else ""
+    cause = ", for which the dependency cel-expr-python has no wheel" if sys.version_info[:2] > PYTHON else ""
     sys.exit(
-        f"Lepton needs Python 3.{PYTHON_MIN[1]} to 3.{PYTHON_MAX[1]}; this is {sys.version.split()[0]}{cause}. "
-        f"Install one of them, so that a command such as python3.{PYTHON_MAX[1]} is on your PATH, then run this again."
+        f"Lepton needs Python {version}; this is {sys.version.split()[0]}{cause}. "
+        f"Install it, so that the command python{version} is on your PATH, then run this again."
     )
 
 

@@ -20,7 +20,7 @@ from node.base.errors import ExplainedError
 
 _SQLALCHEMY: Final = "SQLAlchemy>=2.0.36"
 EXTRAS: Final = {
-    "flower": ("flwr>=1.42,<1.43",),
+    "flower": ("flwr>=1.42,<1.48",),
     "mysql": (_SQLALCHEMY, "PyMySQL>=1.1,<2"),
     "notifications": ("apprise>=2",),
     "oidc": ("Authlib>=1.10",),

@@ -133,8 +133,6 @@ def release(request: pytest.FixtureRequest) -> str:
 def network(release: str, tmp_path: Path) -> Path:
     """The network's folder."""
     with tarfile.open(ARCHIVES / f"{release}.tar.xz") as archive:
-        # Python has such filters from 3.11.4 on.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     return tmp_path / "net"
 

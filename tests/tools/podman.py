@@ -16,7 +16,8 @@ from tests.tools import ROOT
 CACHE = Path(os.environ.get("LEPTON_IMAGE_CACHE") or Path.home() / ".cache" / "lepton-image").resolve()
 IMAGE = "localhost/lepton"
 SUITE = "bookworm"
-BASE_IMAGE = f"localhost/debian:{SUITE}-slim"
+BASE_IMAGE = f"localhost/python:3.14-slim-{SUITE}"
+_PYTHON_LIBRARIES = "libexpat1,libffi8,libncursesw6,libreadline8,libsqlite3-0,libssl3,ca-certificates"
 PACKAGES = "podman podman-compose runc netavark aardvark-dns catatonit iptables iproute2 debootstrap"
 _COMMANDS = ("podman", "podman-compose", "runc", "catatonit", "iptables", "ip", "debootstrap")
 # When the command ends, so do its processes and mounts.
@@ -82,7 +83,8 @@ def build_image() -> None:
     with tempfile.TemporaryDirectory(dir=CACHE) as name:
         work = Path(name)
         if subprocess.call([*UNSHARE, "podman", "image", "exists", BASE_IMAGE], env=environment):
-            run("debootstrap", "--variant=minbase", SUITE, work / "base")
+            run("debootstrap", "--variant=minbase", f"--include={_PYTHON_LIBRARIES}", SUITE, work / "base")
+            _add_python(work / "base")
             run("tar", "--create", "--file", work / "base.tar", "--exclude=*.deb", "--directory", work / "base", ".")
             path = "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
             run("podman", "import", "--change", path, work / "base.tar", BASE_IMAGE)
@@ -90,6 +92,17 @@ def build_image() -> None:
         options = ["--pull=never", "--network=host", "--format=docker", "--layers", "--build-arg=TORCH_INDEX"]
         options += [*_package_configuration(work), "--tag", IMAGE, "--file", str(ROOT / "deploy" / "Containerfile")]
         run("podman", "build", *options, ROOT)
+
+
+def _add_python(root: Path) -> None:
+    """Copy this machine's Python into a Debian root, which then stands in for Python's official image."""
+    prefix = Path(sys.base_prefix).resolve()
+    if prefix == Path("/usr"):
+        sys.exit("Run this with a Python that is installed in a folder of its own, not in /usr.")
+    shutil.copytree(prefix, root / prefix.relative_to("/"), symlinks=True, dirs_exist_ok=True)
+    command = root / "usr/local/bin/python3.14"
+    if not command.exists():
+        command.symlink_to(prefix / "bin/python3.14")
 
 
 def _package_configuration(work: Path) -> list[str]:

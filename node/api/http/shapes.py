@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Annotated, Any, NotRequired, get_args, get_origin, get_type_hints, is_typeddict
 
 from pydantic import PlainSerializer
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from node.analytics.reports import report as reports
 from node.analytics.reports.render.panels import Panels
@@ -48,7 +48,7 @@ LOCAL_FIELDS: dict[str, tuple[str, Any]] = {
 
 
 def document(name: str, fields: dict[str, Any]) -> Any:
-    """The type of a JSON object with these fields. Before Python 3.12, pydantic needs this `TypedDict`."""
+    """The type of a JSON object with these fields."""
     return TypedDict(name, fields)  # type: ignore[operator]
 
 

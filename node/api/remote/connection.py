@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 import httpx2
 from pydantic import TypeAdapter
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from node.api.http import shapes
 from node.api.http.methods import KEY_HEADER, PREFIX, QUERY_WAIT_S, http_method, is_read, path_of

@@ -9,7 +9,7 @@ from functools import cache
 from types import NoneType, UnionType
 from typing import Any, Final, Union, get_args, get_origin, get_type_hints
 
-from typing_extensions import is_typeddict
+from typing import is_typeddict
 
 _TYPES_WITH_EMPTY_VALUE: Final = (bool, str, list, dict)
 

@@ -179,7 +179,6 @@ async def _run_until_signal(node: MemberNode) -> None:
         with suppress(asyncio.CancelledError):
             await work
     except ExceptionGroup as group:
-        # Not `except*`: before Python 3.11.4, as in Debian 12, it wraps what is raised here in a new group.
         if group.split(OSError)[1] is not None:
             raise
         error: BaseException = group

@@ -48,7 +48,6 @@ def extra_files_of(folder: Folder, settings: Settings, more: Path | None = None)
 
 def private_paths(folder: Folder, settings: Settings) -> list[Path]:
     """What a data folder must not lead to: the member's own state, passphrase and sources. Raises `OSError`."""
-    # On Debian 12's Python 3.11.2, reading `__weakref__` of a dataclass with slots raises `TypeError`.
     names = [name for name in dir(folder) if name != "root" and not name.startswith("__")]
     paths = [path for name in names if isinstance(path := getattr(folder, name), Path)]
     paths += [folder.root / "keys", folder.root / "logs"]

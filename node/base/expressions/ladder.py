@@ -7,8 +7,6 @@ For speed, groups of conditions are combined into one expression that returns th
 three times as fast. If that expression fails, the group is evaluated one condition at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property

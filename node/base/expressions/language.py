@@ -4,8 +4,6 @@ A variable is a boolean, an integer, a string or a list of strings. Its type sta
 so that the cost of an expression is known before it is evaluated.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -27,8 +27,6 @@ ENVIRONMENT_VARIABLE: Final = "LEPTON_ENVIRONMENT"
 """The environment in which a command runs programs, unless an option names another."""
 _OPTIONAL: Final = ("onnx", "onnxscript")
 """An export imports these in the program's process."""
-_DISPENSABLE: Final = ("tzdata",)
-"""An environment with an earlier release of Lepton lacks these dependencies, and programs still run there."""
 _PROBE_S: Final = 60
 _PROBE: Final = """
 import json, site, sys, sysconfig
@@ -63,17 +61,13 @@ class Environment:
             raise UnusableEnvironment(
                 f"The Python of the environment {self.name} does not run. Create it again with: {create}"
             ) from error
+        if abi != sysconfig.get_config_var("SOABI"):
+            raise UnusableEnvironment(
+                f"The environment {self.name} has another Python ({version[0]}.{version[1]}) than Lepton "
+                f"({sysconfig.get_python_version()}). Remove it, and create it again with: {create}"
+            )
         installed = _by_name(site_folders)
         borrowed = _missing_dependencies(installed)
-        is_same_python = abi == sysconfig.get_config_var("SOABI")
-        needed = {canonicalize_name(one.name) for one in own_requirements() if one.name not in _DISPENSABLE}
-        if not is_same_python and not needed.issubset(installed):
-            raise UnusableEnvironment(
-                f"The environment {self.name} has Python {version[0]}.{version[1]}, so it cannot use the packages of "
-                f"Lepton's Python {sysconfig.get_python_version()}. Install Lepton in it, or create it with: {create}"
-            )
-        if not is_same_python:
-            borrowed = {}
         # A .pth file can add folders. A sandbox may not see them, so their packages don't replace Lepton's.
         added = _by_name([folder for folder in search_path if folder not in site_folders])
         packages = Packages(f"the environment {self.name}", f"{python} -m pip", added | installed | borrowed)

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 
 class LedgerTask(TypedDict):

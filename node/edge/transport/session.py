@@ -73,7 +73,6 @@ class Session(ABC):
 
     async def run(self) -> LinkError:
         """Read and write until the session ends. Returns why it ended."""
-        # Not a TaskGroup, because on Python 3.11 it may lose a cancellation from outside if a task fails.
         loop = asyncio.get_running_loop()
         tasks = [loop.create_task(self._read()), loop.create_task(self._write())]
         reason = LinkError("the link ended")

@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn
 
 from node.base.ml.ports import LearnerError
 
-REQUIREMENT: Final = "flwr>=1.42,<1.43"
+REQUIREMENT: Final = "flwr>=1.42,<1.48"
 """One minor version, because `runtime` uses private names. The `flower` extra has the same bounds."""
 APP_FOLDER: Final = "flower-app"
 """The app's place in the program's folder. It is no module name, so Lepton leaves the app's globals alone."""

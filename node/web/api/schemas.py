@@ -5,7 +5,7 @@ from typing import Any, Final, NotRequired
 
 from pydantic import TypeAdapter
 from pydantic.json_schema import JsonSchemaMode
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from node.api.http import shapes
 from node.api.http.documents import arguments_of, reply_of

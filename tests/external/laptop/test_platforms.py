@@ -33,7 +33,7 @@ def size_bytes(folder):
     return sum(512 * path.stat().st_blocks for path in folder.rglob("*"))
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.14"])
+@pytest.mark.parametrize("python", ["3.14", "3.15"])
 @pytest.mark.parametrize("platform", PLATFORMS)
 def test_wheels_exist_and_are_small(uv, wheel, platform, python, tmp_path):
     target = ("--python-platform", platform, "--python-version", python, "--only-binary", ":all:", "--target", tmp_path)

@@ -2,7 +2,7 @@
 
 from typing import Literal, NotRequired
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from node.api.remote.older_replies import completed
 

@@ -30,10 +30,10 @@ def run_as(version, folder, mac=None):
     return subprocess.run(command, cwd=folder, env={"PATH": str(folder)}, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize("version", [(3, 9), (3, 15)])
+@pytest.mark.parametrize("version", [(3, 9), (3, 13), (3, 15)])
 def test_an_unsupported_python_hands_over_to_a_supported_one(tmp_path, version):
-    (tmp_path / "python3.12").write_text('#!/bin/sh\necho "$@"\n')
-    (tmp_path / "python3.12").chmod(0o700)
+    (tmp_path / "python3.14").write_text('#!/bin/sh\necho "$@"\n')
+    (tmp_path / "python3.14").chmod(0o700)
 
     assert run_as(version, tmp_path).stdout == "script --option\n"
 
@@ -42,16 +42,16 @@ def test_a_python_that_is_too_new_gets_the_reason(tmp_path):
     result = run_as((3, 15), tmp_path)
 
     assert result.returncode == 1
-    assert "needs Python 3.11 to 3.14; this is 3.15, for which the dependency cel-expr-python" in result.stderr
+    assert "needs Python 3.14; this is 3.15, for which the dependency cel-expr-python" in result.stderr
 
 
 @pytest.mark.parametrize(
     ("python", "mac", "reason"),
     [
-        ((3, 12), ("x86_64", "15.1"), "no build for Intel Macs"),
-        ((3, 12), ("arm64", "13.6.1"), "needs macOS 14 or later; this is macOS 13.6.1"),
+        ((3, 14), ("x86_64", "15.1"), "no build for Intel Macs"),
+        ((3, 14), ("arm64", "13.6.1"), "needs macOS 14 or later; this is macOS 13.6.1"),
         ((3, 9), ("arm64", "13.6.1"), "needs macOS 14 or later"),
-        ((3, 9), ("arm64", "14.0"), "needs Python 3.11 to 3.14"),
+        ((3, 9), ("arm64", "14.0"), "needs Python 3.14"),
     ],
 )
 def test_an_unsupported_mac_gets_the_reason_before_anything_is_installed(tmp_path, python, mac, reason):

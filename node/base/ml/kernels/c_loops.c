@@ -5,7 +5,7 @@
  * pyproject.toml has the compiler's flags: integers must wrap, and no multiplication may be fused with an addition.
  */
 #define PY_SSIZE_T_CLEAN
-#define Py_LIMITED_API 0x030B0000
+#define Py_LIMITED_API 0x030E0000
 #include <Python.h>
 
 #include <float.h>

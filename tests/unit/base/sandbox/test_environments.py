@@ -66,6 +66,16 @@ def test_a_folder_without_python_says_how_to_create_one(tmp_path):
         Environment("empty", tmp_path).inspect()
 
 
+def test_an_environment_of_another_python_says_how_to_replace_it(tmp_path):
+    python = tmp_path / "bin" / "python"
+    python.parent.mkdir()
+    python.write_text("""#!/bin/sh\necho '[[3, 11], "cpython-311-x86_64-linux-gnu", [], [], []]'\n""")
+    python.chmod(0o700)
+
+    with pytest.raises(UnusableEnvironment, match=rf"another Python \(3.11\).*-m venv {tmp_path}"):
+        Environment("old", tmp_path).inspect()
+
+
 def test_an_approval_takes_only_names_and_a_command_also_folders(tmp_path, environment, monkeypatch):
     (tmp_path / "node.toml").write_text('org = "a"\nlisten = "127.0.0.1:1"\n[learning.environments]\nlora = "envs/a"')
     lora = Environment("lora", tmp_path / "envs" / "a")
