@@ -3,7 +3,7 @@
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from node.api.session import Session
 from node.app.folder.audit_trail import ACCEPTED_EVENT
@@ -11,11 +11,8 @@ from node.app.folder.settings import Folder
 from node.base.findings.acceptance import accepting
 from node.base.read_hints import HEADER_FINDING
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def takes_accept(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+def takes_accept[**P, T](method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Run a method with the findings that its keyword argument `accept` names, and add them to the audit trail.
 
     An approval uses `accepting` instead, because the daemon audits its acceptances with the decision.

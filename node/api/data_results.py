@@ -55,7 +55,7 @@ class Removed:
     """The jobs, studies and tasks that were using it at this member."""
     name: str = ""
     """The data set."""
-    derived: tuple["Removed", ...] = ()
+    derived: tuple[Removed, ...] = ()
     """The versions of derived data sets that were deleted with it."""
 
 
@@ -124,8 +124,8 @@ class LineageNode(TypedDict):
     """Whether the vault still has this version."""
     is_outdated: bool
     """Whether its sources have changed, or a newer version can be fetched. It is not set for sources."""
-    sources: list["LineageNode"]
-    descendants: list["LineageNode"]
+    sources: list[LineageNode]
+    descendants: list[LineageNode]
     uses: list[LineageUse]
     """The current permits for any version of the data set."""
 
@@ -146,7 +146,7 @@ class Excluded:
     """The registration of the version, if this call registered it."""
     is_pending: bool
     """Whether the version has yet to be registered. Repeat the call for that."""
-    also: dict[str, "Excluded"] = field(default_factory=dict)
+    also: dict[str, Excluded] = field(default_factory=dict)
     """The result for each other data set that is covered: by `also`, as a copy, or through a derivation."""
     elsewhere: tuple[str, ...] = ()
     """The other data sets that may have the persons. They are paused until you exclude them there, or resume."""

@@ -15,19 +15,16 @@ from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from functools import cache, partial
 from queue import Empty, SimpleQueue
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any
 
 from node.api.member import Member
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 CLEANUP_S = 5.0
 """How long an interrupted call may take to clean up, and the connections to close at exit."""
 WAKE_UP_S = 0.2
 """On Windows, Ctrl-C does not interrupt a thread that waits for a lock, so the caller wakes up this often."""
 
-_current_call: "ContextVar[weakref.ref[_Call[Any]] | None]" = ContextVar("call", default=None)
+_current_call: ContextVar[weakref.ref[_Call[Any]] | None] = ContextVar("call", default=None)
 """Weak, because gRPC keeps the context of the first call forever, and a call holds its result or traceback."""
 _in_callback = ContextVar("in_callback", default=False)
 _creating = threading.Lock()
@@ -44,7 +41,7 @@ class BackgroundLoop:
         threading.Thread(target=self._loop.run_forever, name="lepton-client", daemon=True).start()
         atexit.register(self._close_members)
 
-    def run(self, start: Callable[[], Awaitable[T]]) -> T:
+    def run[T](self, start: Callable[[], Awaitable[T]]) -> T:
         """Await `start()` on the loop, and return its result or raise its error. Ctrl-C cancels it."""
         if os.getpid() != self._pid:
             raise RuntimeError('a forked process cannot use the client; start it with the method "spawn"')
@@ -70,7 +67,7 @@ def shared_loop() -> BackgroundLoop:
 _create_loop = cache(BackgroundLoop)
 
 
-def in_calling_thread(callback: Callable[P, T]) -> Callable[P, T]:
+def in_calling_thread[**P, T](callback: Callable[P, T]) -> Callable[P, T]:
     """Make a callback run in the thread that waits for the call: there, Ctrl-C reaches a prompt, and output reaches
     the notebook's current cell."""
 
@@ -86,7 +83,7 @@ def in_calling_thread(callback: Callable[P, T]) -> Callable[P, T]:
     return forward
 
 
-class _Call(Generic[T]):
+class _Call[T]:
     """One coroutine on the loop, and the thread that waits for it and runs its callbacks."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:

@@ -300,7 +300,7 @@ def _nearby(announcement: "Announcement", now_ms: int) -> Nearby | None:
     try:
         key = PublicKey(bytes.fromhex(announcement.get("key", "")))
         chain = parse_invite(line, now_ms).chain if line else None
-    except (ValueError, InviteError):
+    except ValueError, InviteError:
         return None
     if not is_org_id(org) or len(key) != 32:
         return None

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypedDict, TypeVar
+from typing import Any, TypedDict
 
 from node.api.arguments import parse_digest, parse_moment, parse_org
 from node.api.errors import InvalidArgument
@@ -27,8 +27,6 @@ from node.ledger.errors import ChainBroken
 from node.ledger.inclusion import prove_state, prove_transaction
 from node.ledger.stored import Verified
 from node.ledger.verification import verify_chain
-
-T = TypeVar("T")
 
 
 class BlockSummary(TypedDict):
@@ -222,7 +220,7 @@ class Ledger:
     def _genesis(self) -> Genesis:
         return read_genesis(self._folder.genesis)
 
-    async def _read(self, query: Callable[[SqliteReader], T]) -> T:
+    async def _read[T](self, query: Callable[[SqliteReader], T]) -> T:
         def read() -> T:
             with _reader(self._folder) as reader:
                 return query(reader)

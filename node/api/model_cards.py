@@ -5,7 +5,6 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from itertools import islice
 from pathlib import Path
-from typing import TypeVar
 
 from node.api.accepting import takes_accept
 from node.api.errors import InvalidArgument
@@ -28,8 +27,6 @@ with optional_imports("numpy"):
     from node.engine.training.files import model_path
 
 __all__ = ["ModelCardError", "ModelCards", "VerifiedCard", "verify_card"]
-
-T = TypeVar("T")
 
 
 class ModelCards:
@@ -97,7 +94,7 @@ class ModelCards:
         path = model_path(self._folder.models, record.id, record.result.training_round)
         return path if self._session.settings.org in record.proposed.terms.participants and path.exists() else None
 
-    async def _read(self, query: Callable[[SqliteReader], T]) -> T:
+    async def _read[T](self, query: Callable[[SqliteReader], T]) -> T:
         def read() -> T:
             with closing(SqliteReader(self._folder.ledger, frozen=True)) as reader:
                 return query(reader)

@@ -171,7 +171,7 @@ def _current_text(earlier: QuerySummary, previous: Study, current: Study) -> str
     """Empty if the query no longer fits the plan. Repeating it then says why."""
     try:
         return query_text(repeated_query(earlier, previous, current).model_dump(mode="json"))
-    except (AnalyticsError, InvalidArgument):
+    except AnalyticsError, InvalidArgument:
         return ""
 
 

@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument, NotAccepted
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from node.app.consent.lifecycle.withdrawals import Withdrawal
     from node.edge.vault import Vault
 
-T = TypeVar("T")
 
 NOTICE_AFTER_S = 10.0
 """How long to wait for a block before warning the caller. A healthy network needs less than a second."""
@@ -273,7 +272,7 @@ class Session:
             return pending.has_effect(withdrawal), pending.is_request_to_finish(withdrawal, journal_of(folder).read())
         return False, False
 
-    async def lookup(self, topic: topics.Topic[list[T]], **arguments: Any) -> list[T]:
+    async def lookup[T](self, topic: topics.Topic[list[T]], **arguments: Any) -> list[T]:
         """Query the daemon or, if that is unreachable, the ledger's file, which must then have exactly one match."""
         try:
             return await self.client.query(topic, **arguments)
@@ -356,7 +355,7 @@ def accepted(outcome: Outcome) -> Outcome:
     return outcome
 
 
-async def warn_if_slow(outcome: Awaitable[T], say: Callable[[str], None], after_s: float = NOTICE_AFTER_S) -> T:
+async def warn_if_slow[T](outcome: Awaitable[T], say: Callable[[str], None], after_s: float = NOTICE_AFTER_S) -> T:
     """Await a transaction's outcome, and warn through `say` if it takes longer than `after_s`."""
     message = "the transaction is not in a block yet; still waiting. To see which members are missing: lepton doctor"
     notice = asyncio.get_running_loop().call_later(after_s, lambda: say(message))

@@ -1,9 +1,8 @@
 """Counts the bytes that a long step has processed, for its heartbeats and for display."""
 
 from collections.abc import Iterable, Iterator, Sized
-from typing import Final, TypeVar
+from typing import Final
 
-_Part = TypeVar("_Part", bound=Sized)
 _MB: Final = 10**6
 SHOWN_BYTES_MIN: Final = 10 * _MB
 
@@ -22,7 +21,7 @@ class ByteProgress:
     def add(self, count: int) -> None:
         self.done += count
 
-    def counting(self, parts: Iterable[_Part]) -> Iterator[_Part]:
+    def counting[Part: Sized](self, parts: Iterable[Part]) -> Iterator[Part]:
         """Add each part once it has been consumed."""
         for part in parts:
             yield part

@@ -3,11 +3,9 @@
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from node.base.threads import as_awaitable
-
-T = TypeVar("T")
 
 
 class Deferred(Exception):
@@ -17,7 +15,7 @@ class Deferred(Exception):
         self.work = work
 
 
-async def when_ready(check: Callable[[], T]) -> T:
+async def when_ready[T](check: Callable[[], T]) -> T:
     """Repeat a check until it no longer raises `Deferred`. The check itself reports a failure of the work."""
     while True:
         try:

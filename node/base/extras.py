@@ -134,12 +134,12 @@ class _Placeholder(type):
 
     _package: str
 
-    def __getattr__(cls, name: str) -> "_Placeholder":
+    def __getattr__(cls, name: str) -> _Placeholder:
         if name.startswith("_"):
             raise AttributeError(name)
         return _Placeholder(name, (cls,), {})
 
-    def __getitem__(cls, _parameters: Any) -> "_Placeholder":
+    def __getitem__(cls, _parameters: Any) -> _Placeholder:
         return cls
 
     def __call__(cls, *_arguments: Any, **_options: Any) -> NoReturn:

@@ -11,7 +11,7 @@ import re
 from array import array
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 from node.base.collector import gc_paused
 from node.base.documents import read_json
@@ -23,7 +23,6 @@ SPARSE_ELEMENTS_MAX: Final = 500_000
 """A value above `DENSE_BYTES_MAX` is parsed only if it has at most this many elements."""
 BLOCK_BYTES: Final = 1 << 16
 
-T = TypeVar("T")
 
 _SPACE: Final = re.compile(r"[ \t\n\r]{0,4096}")
 _SKIPPER: Final = json.JSONDecoder(object_pairs_hook=len)
@@ -32,10 +31,10 @@ _NUMBER_TAIL_MAX: Final = 2
 """A number that is cut after `1e+` parses as `1`, with this many characters left."""
 
 
-class JsonArray(Sequence[T]):
+class JsonArray[T](Sequence[T]):
     """A validated array whose elements are parsed each time they are used."""
 
-    def __init__(self, content: bytes, bounds: "array[int]", convert: Callable[[Any], T]) -> None:
+    def __init__(self, content: bytes, bounds: array[int], convert: Callable[[Any], T]) -> None:
         """`bounds` are the offsets of the opening bracket, and of the comma or bracket after each element."""
         self._content = content
         self._bounds = bounds
@@ -122,7 +121,7 @@ class JsonReader:
         return self._peek() == "["
 
     @gc_paused()
-    def array(self, count_max: int, convert: Callable[[Any], T]) -> JsonArray[T]:
+    def array[T](self, count_max: int, convert: Callable[[Any], T]) -> JsonArray[T]:
         """Validate the next value as an array. `convert` raises `ValueError` for an invalid element."""
         self._expect("[")
         bounds, checked = array("Q", [self._at - 1]), 0

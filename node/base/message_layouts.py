@@ -8,11 +8,10 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any, Final, TypeVar, cast, get_args
+from typing import Any, Final, cast, get_args
 
 from node.base.messages import Kind, Message, fitted
 
-T = TypeVar("T")
 Location = tuple[str | int, ...]
 """The keys and indices that lead to a value in a JSON document."""
 
@@ -50,7 +49,7 @@ def layouts_of(document: object, *, only_warnings: bool = False) -> list[dict[st
     return layouts
 
 
-def with_layouts(document: T, layouts: object) -> T:
+def with_layouts[T](document: T, layouts: object) -> T:
     """Turn a decoded document's texts into messages, in place. Whatever `layouts` has, no text changes."""
     root = [document]
     # Stopping at the first invalid entry bounds the work that an untrusted worker can cause.
@@ -77,11 +76,11 @@ def encode_layouts(document: object) -> str:
     return json.dumps(layouts, separators=(",", ":")) if layouts else ""
 
 
-def decode_layouts(document: T, encoded: str | bytes) -> T:
+def decode_layouts[T](document: T, encoded: str | bytes) -> T:
     """`with_layouts` for the result of `encode_layouts`."""
     try:
         return with_layouts(document, json.loads(encoded or "[]"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return document
 
 

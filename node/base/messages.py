@@ -115,19 +115,19 @@ class Message(str):
         # As with Django's SafeString. It makes `str(error)` return the message that the error was raised with.
         return self
 
-    def __add__(self, other: str) -> "Message":
+    def __add__(self, other: str) -> Message:
         return Message(self, other)
 
-    def __radd__(self, other: str) -> "Message":
+    def __radd__(self, other: str) -> Message:
         return Message(other, self)
 
-    def join(self, texts: Iterable[str], /) -> "Message":
+    def join(self, texts: Iterable[str], /) -> Message:
         """Like `str.join`, but keep the structure of the texts."""
         parts = [part for text in texts for part in (*self.parts, text)]
         return Message(*parts[len(self.parts) :])
 
     @property
-    def findings(self) -> tuple["Message", ...]:
+    def findings(self) -> tuple[Message, ...]:
         """The parts that have their own code, outermost first. One refusal can report on many columns."""
         return tuple(part for _, part in self.walk() if part.kind in SEVERITIES)
 
@@ -149,7 +149,7 @@ class Message(str):
         return None if declaration is None else declaration.outcome
 
     @property
-    def fields(self) -> dict[str, "Message"]:
+    def fields(self) -> dict[str, Message]:
         """The values that belong to the code, as the text shows them."""
         parts = self._main.parts if self.findings else ()
         return {part.name: Message(*part.parts) for part in parts if isinstance(part, Message) and part.kind == "field"}
@@ -161,7 +161,7 @@ class Message(str):
         return tuple(dict.fromkeys(filter(None, remedies)))
 
     @property
-    def _main(self) -> "Message":
+    def _main(self) -> Message:
         return next(iter(self.findings), self)
 
     def as_remedy(self) -> Remedy | None:
@@ -173,7 +173,7 @@ class Message(str):
             return Remedy(self.name, value)
         return None
 
-    def walk(self, start: int = 0) -> Iterator[tuple[int, "Message"]]:
+    def walk(self, start: int = 0) -> Iterator[tuple[int, Message]]:
         """This message and all messages within it, each with its offset in the text."""
         yield start, self
         for part in self.parts:

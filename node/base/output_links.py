@@ -31,7 +31,7 @@ def require_no_output_link(path: Path | str) -> None:
         step = here.parent if name == ".." else here / name
         try:
             mode = step.lstat().st_mode
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return
         if name == OUTPUTS_FOLDER and os.path.exists(here / "node.toml"):
             roots.append(Path(os.path.realpath(step)))

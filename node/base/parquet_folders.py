@@ -94,7 +94,7 @@ def is_parquet_folder(path: Path) -> bool:
     """Whether a folder seems to hold a Parquet table. It looks at only a few files, so `list_parts` may still fail."""
     try:
         return path.is_dir() and any(map(_is_parquet, islice(_data_files(path), _FIRST_FILES)))
-    except (OSError, PartsError):
+    except OSError, PartsError:
         return False
 
 

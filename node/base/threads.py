@@ -5,12 +5,9 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import copy_context
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-async def run_in_thread(work: Callable[[], T]) -> T:
+async def run_in_thread[T](work: Callable[[], T]) -> T:
     """Run blocking work in a daemon thread of its own, with the caller's context variables.
 
     Unlike with `asyncio.to_thread`, an interrupted program exits without waiting for the work to finish.
@@ -18,7 +15,7 @@ async def run_in_thread(work: Callable[[], T]) -> T:
     return await asyncio.shield(as_awaitable(start_thread(work)))
 
 
-def start_thread(work: Callable[[], T]) -> Future[T]:
+def start_thread[T](work: Callable[[], T]) -> Future[T]:
     """Like `run_in_thread`, without waiting."""
     done = Future[T]()
 
@@ -32,7 +29,7 @@ def start_thread(work: Callable[[], T]) -> Future[T]:
     return done
 
 
-def as_awaitable(done: Future[T]) -> asyncio.Future[T]:
+def as_awaitable[T](done: Future[T]) -> asyncio.Future[T]:
     """The outcome of a thread, on the running loop."""
     result = asyncio.wrap_future(done)
     # If the caller is cancelled, nobody awaits the work's error, and asyncio would print its traceback.

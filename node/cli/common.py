@@ -6,7 +6,7 @@ import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import typer
 
@@ -24,8 +24,6 @@ from node.cli.basics import (
 from node.cli.ordering import stop_holding
 from node.cli.verbose import is_verbose
 from node.edge.rpc import AWAITS_SECOND, PENDING
-
-T = TypeVar("T")
 
 OutsideAgreement = Annotated[
     bool,
@@ -69,7 +67,7 @@ def _prompt(label: str, *, twice: bool) -> str:
     return answer
 
 
-def call_member(
+def call_member[T](
     member: MemberFolder,
     call: Callable[[Member], Awaitable[T]],
     *,

@@ -4,16 +4,14 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from importlib import import_module
 from types import ModuleType
-from typing import Any, TypeVar
+from typing import Any
 
 from node.app.folder.settings import read_settings
 from node.cli.basics import MemberFolder, print_text
 from node.edge.rpc import LISTED_MAX, OperatorClient
 
-T = TypeVar("T")
 
-
-def call_daemon(member: MemberFolder, call: Callable[[OperatorClient], Awaitable[T]]) -> T:
+def call_daemon[T](member: MemberFolder, call: Callable[[OperatorClient], Awaitable[T]]) -> T:
     """Run a call on a connection to the daemon. Raises `SettingsError` if the folder is not a member's."""
     read_settings(member.dir)
 

@@ -4,9 +4,7 @@ import functools
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import is_dataclass
 from inspect import Parameter, Signature, signature
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 def expand_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -34,7 +32,7 @@ def _flattened(function: Callable[..., object]) -> Iterator[Parameter]:
             yield parameter.replace(kind=Parameter.KEYWORD_ONLY)
 
 
-def _call(function: Callable[..., T], values: Mapping[str, Any]) -> T:
+def _call[T](function: Callable[..., T], values: Mapping[str, Any]) -> T:
     arguments = {}
     for name, parameter in signature(function).parameters.items():
         if _is_group(parameter):

@@ -32,7 +32,6 @@ What a failure discards:
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import TypeVar
 
 import structlog
 
@@ -75,8 +74,6 @@ from node.engine.replica import (
 )
 from node.engine.replica_io import Command, OwnInput
 from node.ledger.errors import LedgerError
-
-T = TypeVar("T")
 
 INPUTS_PER_TURN = 32
 """Inputs to process before other asyncio tasks may run."""
@@ -428,6 +425,6 @@ class Engine:
         self._on_commit(height, block.writes)
 
 
-def _resolve(waiter: asyncio.Future[T], value: T) -> None:
+def _resolve[T](waiter: asyncio.Future[T], value: T) -> None:
     if not waiter.done():
         waiter.set_result(value)

@@ -108,7 +108,7 @@ class Reachability(Capability):
         try:
             answer = await self._fetcher.ask(ChunkSource(peer), ReachRequest(), ANSWER_BYTES_MAX)
             self._reached_by[peer] = decode(Reached, answer).addresses
-        except (LinkError, BadChunk, DecodeError):
+        except LinkError, BadChunk, DecodeError:
             self._reached_by.pop(peer, None)
         return bool(self._reached_by.get(peer))
 

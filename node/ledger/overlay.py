@@ -45,7 +45,7 @@ class Overlay:
             insort(self._order, key)
         self._writes[key] = value
 
-    def take(self, above: "Overlay") -> None:
+    def take(self, above: Overlay) -> None:
         """Apply the writes of `above`, an overlay on this one."""
         for key, value in above._writes.items():
             self._write(key, value)

@@ -3,13 +3,11 @@
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import zip_longest
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from node.base.codec import DecodeError, decode
 from node.base.types import FIRST_HEIGHT, Digest, Height
 from node.ledger.errors import ChainBroken
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +102,7 @@ def check_rows(
         raise ChainBroken(height, f"the {name} cannot be read: {error}") from error
 
 
-def read_stored(height: int, read: Callable[[], T]) -> T:
+def read_stored[T](height: int, read: Callable[[], T]) -> T:
     """Call `read`, and raise `ChainBroken` instead of an `OSError`."""
     try:
         return read()
@@ -112,7 +110,7 @@ def read_stored(height: int, read: Callable[[], T]) -> T:
         raise ChainBroken(height, str(error)) from error
 
 
-def stored_as(height: int, kind: type[T], stored: bytes, name: str) -> T:
+def stored_as[T](height: int, kind: type[T], stored: bytes, name: str) -> T:
     """Decode stored bytes. Raises `ChainBroken`."""
     try:
         return decode(kind, stored)

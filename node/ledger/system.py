@@ -90,7 +90,7 @@ class NonceWindow:
             return "replay", f"Nonce {nonce} was used already; sign the transaction again with a new one."
         return None
 
-    def using(self, nonce: int) -> "NonceWindow":
+    def using(self, nonce: int) -> NonceWindow:
         """The window after using `nonce`, for which `refusal` must be None."""
         used = int.from_bytes(self.used, "big")
         if nonce <= self.highest:

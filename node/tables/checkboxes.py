@@ -46,7 +46,7 @@ class Marks:
     """Cells that say no explicitly."""
     empty: int = 0
 
-    def __add__(self, other: "Marks") -> "Marks":
+    def __add__(self, other: Marks) -> Marks:
         return Marks(self.ticked + other.ticked, self.unticked + other.unticked, self.empty + other.empty)
 
     @property
@@ -102,7 +102,7 @@ def _states(cells: Any) -> NDArray[np.int8]:
     marks = [text.strip().rstrip("\ufe0e\ufe0f").lower() for text in encoded.dictionary.to_pylist()]
     # Next to check marks, a cross may mean no.
     known = _STATES | dict.fromkeys(_CROSSES, _INVALID) if _CHECKS.intersection(marks) else _STATES
-    by_mark = np.array(list(map(known.get, marks, _truth_states(pa.array(marks, pa.string())))), np.int8)
+    by_mark = np.array(list(map(known.get, marks, _truth_states(pa.array(marks, pa.string())), strict=True)), np.int8)
     return np.asarray(by_mark[encoded.indices.to_numpy()])
 
 

@@ -180,7 +180,7 @@ class Converter:
             columns[name] = _constant(name, value, self._constant_types[name], batch.cells.num_rows)
         return Converted(pa.RecordBatch.from_pydict(columns), tuple(refused))
 
-    def _convert_column(self, name: str, cells: Any, stored: Any) -> tuple[Any, "_Violations"]:
+    def _convert_column(self, name: str, cells: Any, stored: Any) -> tuple[Any, _Violations]:
         step, kind = self._steps[name], self._types[name]
         violations: _Violations = []
         if step.map:
@@ -235,7 +235,7 @@ def _mapped(step: Conversion, matcher: Matcher, cells: Any) -> tuple[Any, Any]:
     known = {old: _text(new) for old, new in step.map.items()} | dict.fromkeys(map(_text, step.missing))
     names = matcher.spellings([text or "" for text in cell_texts(encoded.dictionary)])
     others = as_text(encoded.dictionary).to_pylist() if step.otherwise == "keep" else [None] * len(names)
-    values = pa.array(map(known.get, names, others), pa.string())
+    values = pa.array(map(known.get, names, others, strict=True), pa.string())
     refused = pa.array([step.otherwise == "refuse" and name not in known for name in names], pa.bool_())
     return values.take(encoded.indices), pc.fill_null(refused.take(encoded.indices), False)
 

@@ -92,7 +92,7 @@ def _first_rows(table: RawTable) -> Records:
 def _texts(cells: Any) -> list[str]:
     try:
         return [(cell or "").strip() for cell in cells.cast(pa.string()).to_pylist()]
-    except (pa.ArrowException, UnicodeDecodeError):
+    except pa.ArrowException, UnicodeDecodeError:
         return [""] * len(cells)  # No name resembles a nested or binary value.
 
 

@@ -8,7 +8,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from decimal import Decimal
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import numpy as np
 import pyarrow as pa
@@ -23,7 +23,6 @@ from node.tables.typed import as_text, typed
 Legacy = Literal["job", "study", "option"] | None
 """One of the three rules of Lepton 0.4.0: that of job files, of study files, or of `--missing`."""
 
-_Key = TypeVar("_Key", bound=Hashable)
 
 NO_CODE: Final = -1
 EXACT_INTEGER_MAX: Final = float(1 << 53)
@@ -289,7 +288,7 @@ def without_point_zero(text: str) -> str:
     return match[1] if (match := _POINT_ZERO.fullmatch(text)) else text
 
 
-def _by_key(names: Sequence[str], key: Callable[[str], _Key]) -> dict[_Key, str]:
+def _by_key[Key: Hashable](names: Sequence[str], key: Callable[[str], Key]) -> dict[Key, str]:
     """The names by key, without those that share theirs."""
     keys = list(map(key, names))
     repeats = Counter(keys)

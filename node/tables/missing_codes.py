@@ -80,10 +80,10 @@ class _Histogram:
     def __len__(self) -> int:
         return len(self.values)
 
-    def __getitem__(self, selection: Any) -> "_Histogram":
+    def __getitem__(self, selection: Any) -> _Histogram:
         return _Histogram(self.values[selection], self.rows[selection])
 
-    def __neg__(self) -> "_Histogram":
+    def __neg__(self) -> _Histogram:
         return _Histogram(-self.values[::-1], self.rows[::-1])
 
     @property
@@ -93,7 +93,7 @@ class _Histogram:
     def quantile(self, fraction: float) -> float:
         return float(self.values[np.searchsorted(np.cumsum(self.rows), fraction * self.total)])
 
-    def without(self, values: Sequence[float]) -> "_Histogram":
+    def without(self, values: Sequence[float]) -> _Histogram:
         return self[~np.isin(self.values, values)] if values else self
 
 

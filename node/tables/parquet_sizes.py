@@ -43,7 +43,7 @@ def group_sizes(
         chunks = [list(pages(file, group.column(leaf))) if group.num_rows > 0 else [] for leaf in leaves]
         counts = [sum(page.values for page in chunk if not page.is_dictionary) for chunk in chunks]
         PARQUET_VALUES.require(values := values + sum(counts), file_bytes)
-        UNPACKED.require(sum(map(_held_bytes, columns, chunks)), file_bytes, _ADVICE)
+        UNPACKED.require(sum(map(_held_bytes, columns, chunks, strict=True)), file_bytes, _ADVICE)
         row_bytes = text_bytes = 0
         for leaf, column, chunk, count in zip(leaves, columns, chunks, counts, strict=True):
             width = max(_NUMBER_BYTES, column.length if column.physical_type == "FIXED_LEN_BYTE_ARRAY" else 0)

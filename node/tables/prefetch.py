@@ -2,12 +2,9 @@
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def prefetch(items: Iterator[T]) -> Iterator[T]:
+def prefetch[T](items: Iterator[T]) -> Iterator[T]:
     """Yield `items`, prefetching one at a time on a thread that exits with this iterator."""
     with ThreadPoolExecutor(1) as pool:
         prefetched = pool.submit(next, items, None)

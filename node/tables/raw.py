@@ -70,7 +70,7 @@ class RawTable:
     """The unnamed index column, if any."""
     gaps: frozenset[str] = frozenset()
     """Missing-value markers that, judging by the file, also apply to text columns."""
-    select: "Callable[[tuple[str, ...]], RawTable] | None" = None
+    select: Callable[[tuple[str, ...]], RawTable] | None = None
     """Returns a table of some columns, if the format can read them without the others."""
     meanings: Mapping[str, str] = field(default_factory=dict)
     """The file's descriptions of its columns."""

@@ -149,5 +149,5 @@ def _is_encoding(name: str) -> bool:
     try:
         # Some codecs, such as hex, decode bytes to bytes.
         return isinstance(codecs.decode(b"a", name), str)
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return False

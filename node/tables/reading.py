@@ -395,7 +395,7 @@ def _why_misread(source: TableSource, table: RawTable, scan: _Scan, read_as: Rea
         # A private study would ask for a range, which says nothing about the rows that are read.
         other = open_raw(source, replace(current, is_cellwise=False))
         other_scan = _scan(other, resolve_hints(source.name, other.names, AUTO_DETECT), current, None)
-    except (TableError, OversizedError):
+    except TableError, OversizedError:
         return "a new approval would refuse it; lepton data convert shows why"
     if other_scan.count != scan.count:
         return f"it has {other_scan.count:,} rows of data, but {scan.count:,} are read"

@@ -146,7 +146,7 @@ def _are_equal(first: Iterable[Any], second: Iterable[Any]) -> bool:
             if other is None or other.schema.names != cells.schema.names:
                 return False
             part = cells.slice(done, len(other))
-            if not all(map(_are_equal_cells, part.columns, other.slice(0, len(part)).columns)):
+            if not all(map(_are_equal_cells, part.columns, other.slice(0, len(part)).columns, strict=True)):
                 return False
             done, other = done + len(part), other.slice(len(part)) or next(others, None)
     return other is None

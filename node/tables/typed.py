@@ -121,7 +121,7 @@ def as_text(cells: Any) -> Any:
         return cells
     try:
         return cells.cast(pa.string())
-    except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+    except pa.ArrowInvalid, pa.ArrowNotImplementedError:
         return pa.nulls(len(cells), pa.string())
 
 
@@ -162,7 +162,7 @@ def as_python(cells: Any) -> list[Any]:
     """The cells as Python values; as texts if Python has no such time (nanoseconds, or years after 9999)."""
     try:
         values: list[Any] = cells.to_pylist()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         values = cells.cast(pa.string()).to_pylist()
     return values
 

@@ -37,7 +37,7 @@ class MemoryNetwork:
         self._allowed_peers: dict[OrgId, frozenset[OrgId]] = {}
         self._moved: Counter[tuple[OrgId, OrgId, bool]] = Counter()
 
-    def join(self, org: OrgId, on_message: OnMessage, on_link: OnLink, bulk_server: BulkServer) -> "MemoryTransport":
+    def join(self, org: OrgId, on_message: OnMessage, on_link: OnLink, bulk_server: BulkServer) -> MemoryTransport:
         """Add or replace a member and bring up its links."""
         if org in self._members:
             self.take_down(org)
@@ -87,7 +87,7 @@ class MemoryNetwork:
         self._allowed_peers[org] = frozenset(peers)
         self._update_links()
 
-    def deliver(self, source: "MemoryTransport", peer: OrgId, message: bytes) -> None:
+    def deliver(self, source: MemoryTransport, peer: OrgId, message: bytes) -> None:
         """Deliver a message in the next event loop iteration, or drop it if the link is down now or by then."""
         target = self._members.get(peer)
         if target is None or not self._is_connected(source, target):
@@ -96,7 +96,7 @@ class MemoryNetwork:
         asyncio.get_running_loop().call_soon(self._arrive, source, target, message)
 
     async def serve_fetch(
-        self, requester: "MemoryTransport", peer: OrgId, request: bytes
+        self, requester: MemoryTransport, peer: OrgId, request: bytes
     ) -> AsyncIterator[bytes | memoryview]:
         """Yield the chunks of the peer's response. Raises `LinkError`."""
         target = self._members.get(peer)
@@ -119,7 +119,7 @@ class MemoryNetwork:
                 await chunks.aclose()
 
     async def _next(
-        self, chunks: AsyncIterator[bytes | memoryview], requester: "MemoryTransport", target: "MemoryTransport"
+        self, chunks: AsyncIterator[bytes | memoryview], requester: MemoryTransport, target: MemoryTransport
     ) -> bytes | memoryview | None:
         """The next chunk, None at the end. Raises `LinkError` if either member goes down first."""
         loop = asyncio.get_running_loop()
@@ -135,15 +135,15 @@ class MemoryNetwork:
                 task.cancel()
             await asyncio.gather(chunk, *ends, return_exceptions=True)
 
-    def _check_bulk(self, source: OrgId, requester: "MemoryTransport") -> None:
+    def _check_bulk(self, source: OrgId, requester: MemoryTransport) -> None:
         if (source, requester.org) in self._no_bulk:
             raise LinkError(f"{source} is unreachable for bulk transfers: the link is cut")
 
-    def _is_connected(self, source: "MemoryTransport", target: "MemoryTransport") -> bool:
+    def _is_connected(self, source: MemoryTransport, target: MemoryTransport) -> bool:
         both_run = self._members.get(source.org) is source and self._members.get(target.org) is target
         return both_run and frozenset((source.org, target.org)) in self._linked
 
-    def _arrive(self, source: "MemoryTransport", target: "MemoryTransport", message: bytes) -> None:
+    def _arrive(self, source: MemoryTransport, target: MemoryTransport, message: bytes) -> None:
         if self._is_connected(source, target):
             target.on_message(source.org, message)
 

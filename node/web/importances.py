@@ -29,7 +29,7 @@ async def read_importances(job: Job) -> Importances | None:
         return None
     try:
         return await asyncio.to_thread(_importances, Path(job["model_path"]), job["model"])
-    except (OSError, LearnerError):
+    except OSError, LearnerError:
         return None
 
 

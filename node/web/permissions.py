@@ -45,7 +45,7 @@ class User:
     """A readable name from the identity provider, for display only."""
 
     @classmethod
-    def of(cls, account: Account) -> "User":
+    def of(cls, account: Account) -> User:
         """The user with a stored record's rights."""
         return cls(account.name, account.roles, frozenset(account.assigned))
 

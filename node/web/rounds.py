@@ -167,7 +167,7 @@ def _boosting_metrics(folder: Folder, job: training.JobView) -> Metrics:
 def _evaluations(folder: Folder, job: training.JobView) -> dict[int, Evaluation]:
     try:
         return read_metrics(folder.models, job.id)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         # The daemon logs a corrupt file.
         return {}
 

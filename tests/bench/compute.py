@@ -98,7 +98,7 @@ def _cores() -> int:
 
 
 @asynccontextmanager
-async def _lending(root: Path) -> AsyncIterator[tuple[ProcessCluster, "_Timer"]]:
+async def _lending(root: Path) -> AsyncIterator[tuple[ProcessCluster, _Timer]]:
     cluster = ProcessCluster(root, ORGS, one_session=True)
     async with AsyncExitStack() as stack:
         stack.push_async_callback(asyncio.to_thread, cluster.stop)

@@ -24,7 +24,6 @@ import tempfile
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 from unittest.mock import patch
 
 import structlog
@@ -36,7 +35,6 @@ from tests.tools.secure_world import secure_world
 from tests.tools.virtual_cores import CoreCluster, run_on_virtual_cores
 from tests.tools.virtual_time import run_virtually
 
-T = TypeVar("T")
 QUERIES = 2_000
 
 
@@ -84,7 +82,7 @@ def measure_absence() -> list[Metric]:
     return [Metric("others_dropped_at_64", spent.pop("others_dropped"), spent)]
 
 
-def _run(members: int, scenario: Callable[[CoreCluster], Awaitable[T]]) -> T:
+def _run[T](members: int, scenario: Callable[[CoreCluster], Awaitable[T]]) -> T:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     # The first member to need a module would be charged for importing it.
     run_on_virtual_cores(4, consortium.warm_up)

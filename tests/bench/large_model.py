@@ -118,7 +118,7 @@ async def _start_job(cluster: ProcessCluster, file: Path, program: Path) -> byte
     return bytes.fromhex(job)
 
 
-async def _kill_midway(cluster: ProcessCluster, job: bytes, usage: "_Usage") -> None:
+async def _kill_midway(cluster: ProcessCluster, job: bytes, usage: _Usage) -> None:
     """Kill the victim once it has stored its last update. It also loses its models, and so must download the base."""
     update = cluster.folder(VICTIM) / "inputs" / f"{job.hex()[:16]}-{ROUNDS}.sealed"
     while not update.exists():
@@ -132,14 +132,14 @@ async def _kill_midway(cluster: ProcessCluster, job: bytes, usage: "_Usage") -> 
     await cluster.until(lambda _found: True, "the restart", 120)
 
 
-async def _result(cluster: ProcessCluster, org: str, job: bytes, usage: "_Usage") -> dict:
+async def _result(cluster: ProcessCluster, org: str, job: bytes, usage: _Usage) -> dict:
     while True:
         found = await _poll(cluster, org, job, usage)
         if found["state"] == "done" and found["model_path"]:
             return found
 
 
-async def _poll(cluster: ProcessCluster, org: str, job: bytes, usage: "_Usage") -> dict:
+async def _poll(cluster: ProcessCluster, org: str, job: bytes, usage: _Usage) -> dict:
     await asyncio.sleep(POLL_S)
     async with cluster.client(org) as client:
         (found,) = await client.jobs(job)

@@ -86,7 +86,7 @@ def uses_sha_extensions() -> bool | None:
     """Whether `hashlib` uses the CPU's SHA instructions, which `OPENSSL_ia32cap` can disable. None if unknown."""
     try:
         version = ctypes.CDLL(_hashlib.__file__).OpenSSL_version
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         # OpenSSL is linked statically.
         return None
     version.restype = ctypes.c_char_p

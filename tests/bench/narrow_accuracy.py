@@ -118,7 +118,7 @@ def _compare(
     raw = {f"{score}_{bits}_bits_percent": mean for bits, mean in means.items()}
     if seeds > 1:
         raw["sd_between_seeds"] = statistics.stdev(percents[24])
-        raw["largest_loss"] = max(map(operator.sub, percents[24], percents[12]))
+        raw["largest_loss"] = max(map(operator.sub, percents[24], percents[12], strict=True))
     return Metric(name, means[24] - means[12], raw)
 
 

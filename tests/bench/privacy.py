@@ -52,7 +52,7 @@ async def measure_attacks(root: Path, name: str) -> list[Metric]:
     return [Metric(f"{name}_trimmed_worst_auc", min(attacked.values()), attacked | references)]
 
 
-async def _noise(trials: "_Trials") -> tuple[float, dict[str, float]]:
+async def _noise(trials: _Trials) -> tuple[float, dict[str, float]]:
     aucs = await trials.aucs({}, epsilon=EPSILON)
     return mean(aucs), {f"seed_{seed}_auc": auc for seed, auc in zip(SEEDS, aucs, strict=True)}
 

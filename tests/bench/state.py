@@ -66,7 +66,7 @@ class _Ledger:
         self._made = 0
 
     @classmethod
-    async def open(cls, path: Path, keys: int) -> "_Ledger":
+    async def open(cls, path: Path, keys: int) -> _Ledger:
         founding = Founding(verify=lambda key, message, signature: True)
         return cls(founding, await SqliteStore.open(path, founding.chain, _large_state(founding, keys)))
 

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psutil
 import pytest
@@ -28,8 +28,6 @@ from node.edge.storage import SqliteReader
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import TrainingRound, training_round
 from tests.tools.forking.client import children
-
-T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMAND_S_MAX = 60
@@ -169,7 +167,7 @@ def alive(processes: Sequence[psutil.Process]) -> list[psutil.Process]:
     return found
 
 
-def wait_for(condition: Callable[[], T], what: str, timeout_s: float = WAIT_S_MAX) -> T:
+def wait_for[T](condition: Callable[[], T], what: str, timeout_s: float = WAIT_S_MAX) -> T:
     """Poll until `condition` returns something true; returns it."""
     deadline = time.monotonic() + timeout_s
     while not (found := condition()):

@@ -39,7 +39,7 @@ class Load:
         self._number = 0
 
     @contextlib.asynccontextmanager
-    async def running(self) -> AsyncIterator["Load"]:
+    async def running(self) -> AsyncIterator[Load]:
         task = asyncio.create_task(self._run())
         try:
             yield self

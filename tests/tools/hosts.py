@@ -31,7 +31,7 @@ class Host:
 
     pid: int
     ip: str
-    router: "Host | None" = None
+    router: Host | None = None
 
     @property
     def enter(self):

@@ -81,7 +81,7 @@ def write_table(path, columns):
     with path.open("w", newline="") as file:
         writer = csv.writer(file)
         writer.writerow(columns)
-        writer.writerows(map(cell, columns, row) for row in zip(*columns.values(), strict=True))
+        writer.writerows(map(cell, columns, row, strict=True) for row in zip(*columns.values(), strict=True))
 
 
 class Study:

@@ -77,7 +77,7 @@ class Links:
         self.tamper: Callable[[OrgId, OrgId, bytes], bytes] = lambda sender, receiver, message: message
         self.members = {OrgId(org): LinkedMember(self, OrgId(org), clock or SystemClock()) for org in orgs}
 
-    def __getitem__(self, org: str) -> "LinkedMember":
+    def __getitem__(self, org: str) -> LinkedMember:
         return self.members[OrgId(org)]
 
 

@@ -65,12 +65,12 @@ class Server:
         """The ids of the sessions that execute a prepared statement in this database."""
         return [row[0] for row in self.execute("SHOW PROCESSLIST") if row[3:5] == (self.database, "Execute")]
 
-    def new_database(self) -> "Server":
+    def new_database(self) -> Server:
         name = f"clinic_{secrets.token_hex(4)}"
         self.execute(f"CREATE DATABASE {name} CHARACTER SET utf8mb4")
         return replace(self, database=name)
 
-    def new_reader(self) -> "Server":
+    def new_reader(self) -> Server:
         """An account that can only read this database."""
         name = f"reader_{secrets.token_hex(4)}"
         account = f"{name}@'127.0.0.1'"

@@ -45,7 +45,7 @@ class Postgres:
             cursor = connection.execute(statements)
             return cursor.fetchall() if cursor.description else []
 
-    def new_database(self, options: str = "") -> "Postgres":
+    def new_database(self, options: str = "") -> Postgres:
         name = f"clinic_{secrets.token_hex(4)}"
         self.execute(f"CREATE DATABASE {name} {options}")
         return Postgres(self.port, self.password, name)

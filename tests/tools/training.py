@@ -264,7 +264,7 @@ class FileRows:
 class _Transport:
     """One member's end of the network; implements the port `Transport`."""
 
-    def __init__(self, world: "TrainingWorld", org: OrgId) -> None:
+    def __init__(self, world: TrainingWorld, org: OrgId) -> None:
         self._world = world
         self._org = org
         self._places = defaultdict[OrgId, asyncio.Semaphore](lambda: asyncio.Semaphore(FETCHES_PER_PEER_MAX))
@@ -282,7 +282,7 @@ class _Transport:
             async for chunk in answer:
                 yield chunk
 
-    async def _answer(self, peer: OrgId, request: bytes) -> AsyncGenerator[bytes, None]:
+    async def _answer(self, peer: OrgId, request: bytes) -> AsyncGenerator[bytes]:
         world = self._world
         member = world.members.get(peer)
         await _pause(world.delay(self._org))
@@ -315,7 +315,7 @@ class _Transport:
 class WorldMember:
     """One member: its engine, learner and folder."""
 
-    def __init__(self, world: "TrainingWorld", org: OrgId, folder: Path, length: int) -> None:
+    def __init__(self, world: TrainingWorld, org: OrgId, folder: Path, length: int) -> None:
         self._world = world
         self.org = org
         self.folder = folder
@@ -494,7 +494,7 @@ class TrainingWorld:
         """Called after every accepted transaction."""
         self._changed = asyncio.Event()
 
-    async def __aenter__(self) -> "TrainingWorld":
+    async def __aenter__(self) -> TrainingWorld:
         for member in self.members.values():
             member.start()
         call = self.proposal(

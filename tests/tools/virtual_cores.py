@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack, aclosing
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from node.base.ports import BulkRefused, LinkError, PeerRefused
@@ -29,7 +29,6 @@ from node.testing.cluster import Cluster, ClusterMember
 from node.testing.network import MemoryNetwork, MemoryTransport
 from tests.tools.inline_workers import inline_workers
 
-T = TypeVar("T")
 DELAY_S = 0.01
 _OWNER: ContextVar[str | None] = ContextVar("owner", default=None)
 
@@ -198,7 +197,7 @@ class CoreCluster(Cluster):
         await on_core(member.org, super()._start(member))
 
 
-def run_on_virtual_cores(members: int, scenario: Callable[[CoreCluster], Awaitable[T]], speed: float = 1.0) -> T:
+def run_on_virtual_cores[T](members: int, scenario: Callable[[CoreCluster], Awaitable[T]], speed: float = 1.0) -> T:
     """Run a scenario on a new network. Cores are `speed` times as fast as this one; with `math.inf`, work is free."""
     counts = Counter[str]()
 

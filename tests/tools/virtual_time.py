@@ -4,12 +4,9 @@ import asyncio
 import selectors
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from node.base.types import Instant
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
 class _Jumping(selectors.DefaultSelector):
@@ -27,7 +24,7 @@ class _Jumping(selectors.DefaultSelector):
 class InlineExecutor(ThreadPoolExecutor):
     """Works at once on the caller's thread: the virtual clock would not wait for another one."""
 
-    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         done: Future[T] = Future()
         try:
             done.set_result(fn(*args, **kwargs))
@@ -54,7 +51,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return Instant(round(1_000 * self.time()), round(1_000 * self.time()))
 
 
-def run_virtually(main: Callable[[VirtualLoop], Coroutine[Any, Any, T]]) -> T:
+def run_virtually[T](main: Callable[[VirtualLoop], Coroutine[Any, Any, T]]) -> T:
     """Run the coroutine that `main` makes for a new loop, to its end."""
     loop = VirtualLoop()
     with asyncio.Runner(loop_factory=lambda: loop) as runner:

@@ -219,7 +219,7 @@ class LevelReader:
         for part, distinct in self._chunks:
             texts = [text or "" for text in cell_texts(distinct, self._legacy)]
             counts = np.bincount(self.values[part]).tolist()
-            codes = map(self._count, texts, self._matcher.spellings(texts), counts)
+            codes = map(self._count, texts, self._matcher.spellings(texts), counts, strict=False)
             self.values[part] = np.array([*codes, MISSING_CODE], np.int16)[self.values[part]]
         self.values, self._chunks = self.values[:rows], []
 

@@ -175,7 +175,7 @@ class _Levels(_Reader):
         texts = [*cell_texts(distinct), None]
         indices = encoded.indices.fill_null(len(texts) - 1).to_numpy()
         rows = np.bincount(indices, minlength=len(texts)).tolist()
-        return np.asarray(np.array(list(map(self._code, texts, rows)), np.int16)[indices])
+        return np.asarray(np.array(list(map(self._code, texts, rows, strict=True)), np.int16)[indices])
 
     def _code(self, text: str | None, rows: int) -> int:
         levels, text = self._column.levels, text or ""

@@ -137,7 +137,7 @@ class PrivateComputation:
             try:
                 with np.errstate(all="ignore"):
                     following = self._follow(transcript)
-            except (InconsistentSumsError, ArithmeticError, ValueError, IndexError):
+            except InconsistentSumsError, ArithmeticError, ValueError, IndexError:
                 following = _INCONSISTENT
             except AnalyticsError as error:
                 following = Withheld(FAILED, str(error))

@@ -11,7 +11,7 @@ every CPU, whatever the totals are: see `node.analytics.sums.procedure`.
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple, TypeAlias
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -22,8 +22,6 @@ from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
 from node.base.messages import Message
 from node.base.ml.accounting import noise_multiplier
-
-T = TypeVar("T")
 
 Vectors: TypeAlias = NDArray[np.float64] | tuple[NDArray[np.integer], ArrayLike]
 """Each row's vector: an array of shape (rows, size), or (cells, values).
@@ -67,7 +65,7 @@ class Forecast(NamedTuple):
     sampling_se: float | None = None
 
 
-Steps: TypeAlias = Generator[tuple[NoisySum, ...], tuple[NoisyTotal, ...], T]
+type Steps[T] = Generator[tuple[NoisySum, ...], tuple[NoisyTotal, ...], T]
 
 
 class PrivateProcedure(ABC):

@@ -45,7 +45,7 @@ class _States:
         codes = frame.codes[self.name].astype(np.int64) if self.name in frame.codes else 0
         return np.where(frame.present(self.name), codes, self.size - 1)
 
-    def fitted(self, counts: Sequence[float], total: float) -> "_States":
+    def fitted(self, counts: Sequence[float], total: float) -> _States:
         """Common states have a larger sampling error, so they can bear more noise than rare ones."""
         reference = int(np.argmax(counts))
         others = min(max(1 - counts[reference] / max(total, 1), 0), 0.5)
@@ -63,7 +63,7 @@ class _Window:
     scale: float
 
     @staticmethod
-    def around(name: str, bulk: Bulk, reach: float) -> "_Window":
+    def around(name: str, bulk: Bulk, reach: float) -> _Window:
         scale = max(reach / _SCALED_MAX, min(_SCALE_MIN * (bulk.upper - bulk.lower), 2 * bulk.extent))
         low, high = bulk.centre - _SCALED_MAX * scale, bulk.centre + _SCALED_MAX * scale
         if reach >= bulk.extent:

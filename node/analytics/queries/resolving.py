@@ -7,7 +7,7 @@ Once the constants are known, it selects the query's rows, and the census and th
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from node.analytics.data.cohorts import pooled_values, select_resolved
 from node.analytics.errors import AnalyticsError, Blocked, Rule
@@ -26,9 +26,6 @@ from node.analytics.sums.census import Census
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, flags
 from node.analytics.sums.vetoes import explain_veto, find_veto
-
-T = TypeVar("T")
-_Query = TypeVar("_Query", bound=BaseQuery)
 
 STAGES_MAX: Final = 3
 """How deeply summaries can be nested."""
@@ -129,7 +126,7 @@ def _checked_steps(procedure: Procedure) -> Steps[Result]:
     return counted | (yield from procedure.steps())
 
 
-def _on_selected_rows(steps: Steps[T], select: _Selection) -> Steps[T]:
+def _on_selected_rows[T](steps: Steps[T], select: _Selection) -> Steps[T]:
     def selecting(step: Sum) -> Sum:
         return Sum(step.size, lambda frame: step.local(select(frame)), lambda frame: step.flags(select(frame)))
 
@@ -153,7 +150,7 @@ def _stages(statistics: Sequence[Statistic]) -> list[list[Statistic]]:
     return [[each for each in statistics if depths[each] == stage] for stage in range(count)]
 
 
-def _with_levels(query: _Query, plan: Plan) -> _Query:
+def _with_levels[Query: BaseQuery](query: Query, plan: Plan) -> Query:
     """The labels of `cut` depend on the constants."""
     fields: dict[str, object] = {
         name: _with_levels(value, plan) for name, value in query if isinstance(value, BaseQuery)

@@ -41,7 +41,7 @@ class Pattern:
         return np.concatenate([*parts, np.array([self.is_withheld])])
 
     @classmethod
-    def from_flags(cls, flags: Flags, rows: int, columns: int) -> "Pattern":
+    def from_flags(cls, flags: Flags, rows: int, columns: int) -> Pattern:
         """Invert `flags`."""
         merged_rows, merged_columns, hidden_rows, hidden_columns, last = np.split(
             flags, np.cumsum([rows, columns, rows, columns])

@@ -135,7 +135,7 @@ def p_cell(p: float | None) -> Cell:
 
 def estimate_cells(value: float | None, low: float | None, high: float | None) -> tuple[Cell, ...]:
     """Three cells, for an estimate and its limits."""
-    return tuple(map(Cell, (value, low, high), estimate_texts(value, low, high)))
+    return tuple(map(Cell, (value, low, high), estimate_texts(value, low, high), strict=True))
 
 
 def _exponent(value: float, digits: int) -> int:

@@ -63,7 +63,7 @@ def _with_weights(json: Result, analysis: Analysis) -> Result:
     for unweighted, own in zip(json["variables"], weighted["variables"], strict=True):
         variable = {key: value for key, value in unweighted.items() if key not in ("smd", "smd_infinite")} | own
         variable["overall"] = entry(unweighted["overall"], own["overall"])
-        variable["groups"] = list(map(entry, unweighted["groups"], own["groups"]))
+        variable["groups"] = list(map(entry, unweighted["groups"], own["groups"], strict=False))
         variables.append(variable | _smd_fields(variable, analysis) | {"unweighted_smd": unweighted["smd"]})
     sizes = {key: weighted[key] for key in ("weights", "effective_rows")}
     return json | {"variables": variables, "weighted": sizes}

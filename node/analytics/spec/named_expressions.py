@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Collection
-from typing import TypeVar
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.base_query import BaseQuery, ColumnQuery
@@ -14,7 +13,6 @@ from node.analytics.spec.formula.levels import declared_levels
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.pooled import call
 
-_Query = TypeVar("_Query", bound=BaseQuery)
 _CALL = re.compile(r"[\w.]+\(")
 _PREDICTION = re.compile(rf"\b({'|'.join(PREDICTIONS)})\(")
 
@@ -71,7 +69,7 @@ def columns_read(node: Node, *, is_factor: bool = False) -> dict[str, bool]:
     return dict.fromkeys(node.columns, False) | dict.fromkeys(factor_inputs(node), True)
 
 
-def with_named_expressions(query: _Query, plan: Plan) -> _Query:
+def with_named_expressions[Query: BaseQuery](query: Query, plan: Plan) -> Query:
     """The query with its names in their canonical form, and its `expressions`. Raises `AnalyticsError`."""
     if not isinstance(query, ColumnQuery):
         return query

@@ -53,7 +53,7 @@ class ResolvedPlan(Plan):
     """By `Statistic`."""
 
     @staticmethod
-    def of(plan: Plan, constants: Mapping[Statistic, float]) -> "ResolvedPlan":
+    def of(plan: Plan, constants: Mapping[Statistic, float]) -> ResolvedPlan:
         return ResolvedPlan.model_construct(**dict(plan), constants=dict(constants))
 
 

@@ -115,7 +115,7 @@ class Regression(BaseQuery):
     """The column in `cluster(column)`. A site's rows with the same value are not independent."""
     weights: _Label | None = None
     """The column or expression with each row's weight."""
-    ipw: "Glm | None" = None
+    ipw: Glm | None = None
     """A logistic model of the treatment, whose inverse probabilities weight the rows."""
     contrasts: tuple[_Contrast, ...] = Field(default=(), max_length=CONTRASTS_MAX)
     """Linear combinations of coefficients, such as `armb - armc`."""

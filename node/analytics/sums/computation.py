@@ -248,7 +248,7 @@ class Computation:
                 return answer
         except Blocked as blocked:
             return Withheld(blocked.rule.value, str(blocked))
-        except (InconsistentSumsError, ArithmeticError, ValueError, IndexError):
+        except InconsistentSumsError, ArithmeticError, ValueError, IndexError:
             # Totals that no rows can produce break a procedure's arithmetic in these ways.
             return _INCONSISTENT
         except AnalyticsError as error:

@@ -25,7 +25,7 @@ class Dependence:
     """Of the group; 0 if it is numeric."""
 
     @staticmethod
-    def of(analysis: Analysis) -> "Dependence":
+    def of(analysis: Analysis) -> Dependence:
         plan, query = analysis.plan, analysis.query
         if analysis.version < 4 or plan.disclosure != "exact" or isinstance(query, Validate):
             return Dependence()

@@ -53,7 +53,7 @@ class Frame:
     predictions: Mapping[Prediction, NDArray[np.float64]] = field(default_factory=dict)
     """What the query's expressions read of earlier fits, until its rows are selected."""
 
-    def without_rows(self) -> "Frame":
+    def without_rows(self) -> Frame:
         """The frame with which an uninformative site answers."""
         numbers = {name: values[:0] for name, values in self.numbers.items()}
         codes = {name: values[:0] for name, values in self.codes.items()}
@@ -69,7 +69,7 @@ class Frame:
             ids={},
         )
 
-    def take(self, rows: slice | NDArray[np.int64]) -> "Frame":
+    def take(self, rows: slice | NDArray[np.int64]) -> Frame:
         """The columns in these rows."""
         numbers = {name: values[rows] for name, values in self.numbers.items()}
         codes = {name: values[rows] for name, values in self.codes.items()}

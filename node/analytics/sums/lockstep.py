@@ -1,7 +1,6 @@
 """Changes how procedures use their rounds: side by side, on other rows, or with a long sum in several rounds."""
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -9,10 +8,8 @@ from numpy.typing import ArrayLike, NDArray
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Size, Steps, Sum, Totals, reals
 
-T = TypeVar("T")
 
-
-def together(procedures: Sequence[Steps[T]]) -> Steps[list[T]]:
+def together[T](procedures: Sequence[Steps[T]]) -> Steps[list[T]]:
     """Run procedures side by side, with one round for the next sum of each."""
     results: dict[int, T] = {}
     answers: dict[int, Totals | None] = dict.fromkeys(range(len(procedures)))
@@ -29,7 +26,7 @@ def together(procedures: Sequence[Steps[T]]) -> Steps[list[T]]:
         answers = dict(zip(sums, _split(totals, [each.size for each in sums.values()]), strict=True))
 
 
-def on_rows(steps: Steps[T], rows_of: Callable[[Frame], Frame]) -> Steps[T]:
+def on_rows[T](steps: Steps[T], rows_of: Callable[[Frame], Frame]) -> Steps[T]:
     """Run a procedure on the rows that each site derives from its own."""
 
     def translated(step: Sum) -> Sum:

@@ -14,7 +14,7 @@ sorts.
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -22,8 +22,6 @@ from numpy.typing import ArrayLike, NDArray
 from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
-
-T = TypeVar("T")
 
 Result: TypeAlias = dict[str, Any]
 """A JSON object that holds only what is printed."""
@@ -62,7 +60,7 @@ class Totals:
         return Size(self.counts.size, self.reals.size, self.flags.size)
 
 
-Steps: TypeAlias = Generator[Sum, Totals, T]
+type Steps[T] = Generator[Sum, Totals, T]
 
 
 class Procedure(ABC):

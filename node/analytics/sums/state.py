@@ -35,7 +35,7 @@ class Transcript:
     file: bytes = _TRANSCRIPT_TAG
     """The encoding, which is kept so that a sum doesn't encode all earlier totals again."""
 
-    def extended(self, *totals: Totals) -> "Transcript":
+    def extended(self, *totals: Totals) -> Transcript:
         """The transcript after more sums."""
         added = b"".join(map(_encode_totals, totals))
         return Transcript(self.totals + totals, self.file + added)
@@ -80,7 +80,7 @@ def decode_state(file: bytes, known: Transcript | None = None) -> State:
         state = _decode_transcript(file, known) if file.startswith(_TRANSCRIPT_TAG) else _decode_outcome(file)
         if encode_state(state) == file:
             return state
-    except (ValueError, struct.error, RecursionError):
+    except ValueError, struct.error, RecursionError:
         pass
     raise AnalyticsError(_DAMAGED)
 

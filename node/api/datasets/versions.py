@@ -58,7 +58,7 @@ def delete_orphans(vault: Vault) -> list[OrphanCleanup]:
     """Delete the orphaned chunks of interrupted commands. Does nothing while another command is adding data."""
     try:
         return [orphans for orphans in vault.sweep() if orphans.deleted or orphans.fault]
-    except (Busy, VersionDamaged):
+    except Busy, VersionDamaged:
         # With corrupt metadata, we can't tell which chunks are still referenced.
         return []
 

@@ -27,7 +27,7 @@ class JoinedColumns:
                     self._neighbours[ancestor.data, kept.source].add((data, kept.derived))
 
     @classmethod
-    def stored(cls, vault: Vault, lineage: Lineage) -> "JoinedColumns":
+    def stored(cls, vault: Vault, lineage: Lineage) -> JoinedColumns:
         """By the derived versions in the vault. A join that was removed may have had the wrong key."""
         versions = [each for each in vault.look()[0] if each.received is None]
         return cls(
@@ -35,7 +35,7 @@ class JoinedColumns:
         )
 
     @classmethod
-    def ever(cls, vault: Vault, lineage: Lineage) -> "JoinedColumns":
+    def ever(cls, vault: Vault, lineage: Lineage) -> JoinedColumns:
         """By all derivations that the journal has."""
         return cls(vault, ((data, lineage.ancestors(data)) for data in lineage.derived()))
 

@@ -4,10 +4,9 @@ Those from `node.api.shapes` list the fields that may leave the server, so a new
 """
 
 from dataclasses import dataclass
-from typing import Annotated, Any, NotRequired, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Annotated, Any, NotRequired, TypedDict, get_args, get_origin, get_type_hints, is_typeddict
 
 from pydantic import PlainSerializer
-from typing import TypedDict
 
 from node.analytics.reports import report as reports
 from node.analytics.reports.render.panels import Panels

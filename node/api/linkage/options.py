@@ -44,7 +44,7 @@ class Choices:
     read_as: Sequence[str]
     repeat_under: str = ""
 
-    def completed(self, linkage: Linkage) -> "Choices":
+    def completed(self, linkage: Linkage) -> Choices:
         """For an approval: with the values of an earlier one, or else the proposer's names of the id's columns."""
         id_columns = _own_columns(_listed(self.id_columns), linkage["fields"])
         if (permit := linkage["permit"]) is None:

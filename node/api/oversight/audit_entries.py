@@ -142,7 +142,7 @@ class Filter:
             return False
         return not self.data or self.names_data(record)
 
-    def with_descendants(self, lineage: Lineage) -> "Filter":
+    def with_descendants(self, lineage: Lineage) -> Filter:
         """The filter that also matches the data sets that are derived from `data`."""
         sources = {each.data for derived in lineage.derived() for each in lineage.ancestors(derived)}
         named = [source for source in sources if _is_named(source, self.data, self.own)]

@@ -9,12 +9,11 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import cache, cached_property, partial
 from pathlib import Path
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final, TypedDict
 from urllib.parse import quote
 
 import httpx2
 from pydantic import TypeAdapter
-from typing import TypedDict
 
 from node.api.http import shapes
 from node.api.http.methods import KEY_HEADER, PREFIX, QUERY_WAIT_S, http_method, is_read, path_of
@@ -167,7 +166,7 @@ class Connection:
                 lost = error
             try:
                 reply = await _retried(ask, was_connected=True)
-            except (DaemonUnreachable, RemoteError):
+            except DaemonUnreachable, RemoteError:
                 break
             if "error" in reply and reply["error"]["type"] in ("Unauthorized", "TooManyRequests"):
                 # This may be the refusal of the question, and not of the call.
@@ -231,7 +230,7 @@ class Connection:
             raise self._unreachable(error) from error
         try:
             reply: _Reply = _adapter(_Reply).validate_python(json.loads(body.getvalue()))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             reply = {}
         if response.is_redirect or not reply.keys() & ({"result", "poll"} if response.is_success else {"error"}):
             raise self._not_lepton(response)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from node.analytics.reports.report import Cell, Report
 from node.api.errors import InvalidArgument
@@ -21,8 +21,6 @@ from node.app.operations.table import OPERATIONS, http_methods
 from node.base.extras import explained_imports, is_complete, require_complete
 from node.base.types import Digest
 from node.edge.rpc import OperatorError
-
-C = TypeVar("C", bound=type)
 
 
 @dataclass(frozen=True)
@@ -95,7 +93,7 @@ class RemoteSession(Session):
         return StatsResult(local, reply["id"], page=page)
 
 
-def remote(topic: str, *, inherits: Iterable[str] = ()) -> Callable[[C], C]:
+def remote[C: type](topic: str, *, inherits: Iterable[str] = ()) -> Callable[[C], C]:
     """Complete a subclass of a local client's class, whose `_session` is a `RemoteSession`.
 
     A public method that the subclass neither defines nor `inherits` calls the server if the API has it, and otherwise

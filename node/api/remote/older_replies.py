@@ -7,9 +7,7 @@ value, because a made-up one would be a wrong result. A new key of such a type m
 
 from functools import cache
 from types import NoneType, UnionType
-from typing import Any, Final, Union, get_args, get_origin, get_type_hints
-
-from typing import is_typeddict
+from typing import Any, Final, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 _TYPES_WITH_EMPTY_VALUE: Final = (bool, str, list, dict)
 

@@ -51,7 +51,7 @@ def transport_for(login: Login) -> httpx2.AsyncHTTPTransport:
     proxy_tls = _proxy_tls_context(login) if scheme == "https" else None
     try:
         proxy = httpx2.Proxy(f"{scheme}://{rest}", ssl_context=proxy_tls)
-    except (ValueError, httpx2.InvalidURL):
+    except ValueError, httpx2.InvalidURL:
         raise InvalidArgument(f"the proxy in HTTPS_PROXY or ALL_PROXY is not supported. {_ADVICE}") from None
     if not scheme.startswith("socks"):
         return httpx2.AsyncHTTPTransport(verify, proxy=proxy)

@@ -246,7 +246,7 @@ def _write(text: str) -> None:
     print(text.encode(encoding, "backslashreplace").decode(encoding), end="", flush=True)
 
 
-def _kill_all(host: "subprocess.Popen[bytes]") -> None:
+def _kill_all(host: subprocess.Popen[bytes]) -> None:
     """Kill the host's process group, and its descendants that have left it."""
     descendants = []
     with suppress(psutil.Error):

@@ -110,7 +110,7 @@ class Display:
         self.hidden, self._is_quiet, self._open_line = "", False, None
         try:
             line = f"{input()}\n".encode(errors="replace")
-        except (EOFError, OSError, RuntimeError):
+        except EOFError, OSError, RuntimeError:
             # There is no terminal, or a notebook runs without a front end.
             line = _END_OF_INPUT
         if not (sys.stdin and sys.stdin.isatty()):

@@ -66,7 +66,7 @@ class Job:
         metric = """--set 'recipe.metric={name="NAME", direction="maximize"}'"""
         return f"give lepton.rounds an `evaluate` that returns a loss, or name its metric: {metric}"
 
-    def without_federation(self) -> "Job":
+    def without_federation(self) -> Job:
         """The job that the baselines train."""
         baseline = baseline_job(self.file, self.document, self.spec)
         partitions = self.partitions if self.spec.family.has_partitions else ()

@@ -40,7 +40,7 @@ class Scores:
     @staticmethod
     def of(
         evaluations: Mapping[str, Evaluation], metric: str, sites: Mapping[str, SiteShare], trimmed: int = 0
-    ) -> "Scores":
+    ) -> Scores:
         """Combine the sites' evaluations."""
         metrics = {site: _numbers(evaluation) for site, evaluation in evaluations.items()}
         scores = {site: values[metric] for site, values in metrics.items() if metric in values}
@@ -253,7 +253,9 @@ def shown(value: float | None) -> str:
 def table(rows: Sequence[Sequence[str]]) -> str:
     """Rows of a name and numbers, in aligned columns."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return "\n".join("  ".join([name.ljust(widths[0]), *map(str.rjust, rest, widths[1:])]) for name, *rest in rows)
+    return "\n".join(
+        "  ".join([name.ljust(widths[0]), *map(str.rjust, rest, widths[1:], strict=False)]) for name, *rest in rows
+    )
 
 
 def _weighted_mean(values: Mapping[str, float], sites: Mapping[str, SiteShare], trimmed: int) -> float | None:

@@ -6,7 +6,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
-from typing import BinaryIO, TypeVar, cast
+from typing import BinaryIO, cast
 
 from node.api.simulation import console
 from node.api.simulation.jobs import Job
@@ -36,8 +36,6 @@ from node.learning.worker import messages
 from node.learning.worker.launch import BACKEND_VARIABLE
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import AnyRequest, FinalReply, StartRequest, StatisticsRequest
-
-T = TypeVar("T")
 
 
 def site_environment(job: Job) -> dict[str, str]:
@@ -78,14 +76,14 @@ class SiteWorker:
     def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
         return self._loaded == (preprocessing, data)
 
-    async def call(
+    async def call[R: FinalReply](
         self,
         request: AnyRequest,
         parts: Sequence[Buffer],
-        reply_type: type[FinalReply],
+        reply_type: type[R],
         progress: Callable[[str], None],
         data: Path | None = None,
-    ) -> tuple[FinalReply, list[bytes]]:
+    ) -> tuple[R, list[bytes]]:
         if isinstance(request, StatisticsRequest | StartRequest | messages.SummandRequest):
             parts = [JobSpec.lenient(bytes(parts[0])).with_source(self._source), *parts[1:]]
         if self.checks_file and isinstance(request, messages.FinishRequest):
@@ -110,9 +108,9 @@ class SiteWorker:
             self.findings += averaging_warnings(layers)
         return reply, body
 
-    def _exchange(
-        self, header: dict[str, object], parts: Sequence[Buffer], reply_type: type[FinalReply]
-    ) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
+    def _exchange[R: FinalReply](
+        self, header: dict[str, object], parts: Sequence[Buffer], reply_type: type[R]
+    ) -> tuple[messages.ErrorReply | R, list[bytes]]:
         write_frame(cast(BinaryIO, self._process.stdin), header, parts)
         while True:
             header_length, body_length = read_head(self._read(HEAD.size), FRAME_BYTES_MAX)
@@ -205,7 +203,7 @@ class SimulatedSite:
             remote=lambda _launch: self.worker,
         )
 
-    async def load(self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
+    async def load[T](self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
         return self.data.path, await read(self.data.path)
 
     def heartbeat(self, line: str) -> Heartbeat:

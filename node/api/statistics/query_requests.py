@@ -38,7 +38,7 @@ class QueryRequest:
     cluster: Callable[[Sequence[str]], str | None] = lambda _: None
     """Given a file's column names: the one in `cluster()`."""
 
-    def filtered(self, where: Sequence[str]) -> "QueryRequest":
+    def filtered(self, where: Sequence[str]) -> QueryRequest:
         """The request for the rows that meet these conditions. Raises `AnalyticsError`."""
         given = (where,) if isinstance(where, str) else where
         texts = tuple(part for text in given for part in split_condition(text))

@@ -3,18 +3,16 @@
 import asyncio
 from collections.abc import Awaitable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from node.api.session import Session
 from node.base.clusters import QUEUE_CODE, queue_left_note
 from node.base.errors import ExplainedError
 
-T = TypeVar("T")
-
 POLL_S: Final = 3.0
 
 
-async def with_queue_notices(session: Session, job: bytes, call: Awaitable[T]) -> T:
+async def with_queue_notices[T](session: Session, job: bytes, call: Awaitable[T]) -> T:
     """Await a call that needs the job's worker, and meanwhile say which batch jobs it waits for."""
     watching = asyncio.create_task(_watch(session, job))
     try:

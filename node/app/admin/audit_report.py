@@ -333,6 +333,6 @@ def _parse(line: bytes) -> Record | None:
         fields = {**entry["fields"], **{name: entry[name] for name in ("lost", "sudo_user") if name in entry}}
         time_ms = int(fields.pop("at_ms", entry["time_ms"]))
         record = Record(time_ms, str(entry["event"]), fields, str(entry.get("person", "")), str(entry.get("via", "")))
-    except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+    except ValueError, TypeError, KeyError, OverflowError, RecursionError:
         return None
     return record if 0 <= time_ms < TIME_MS_MAX else None

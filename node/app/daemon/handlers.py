@@ -387,7 +387,7 @@ class Backend:
         """Other members' data sets that were fetched, are being fetched, or were stopped."""
         return await self._transfers.arrivals()
 
-    def restore_data(self, name: str, version: int) -> AsyncGenerator[dict[str, Any], None]:
+    def restore_data(self, name: str, version: int) -> AsyncGenerator[dict[str, Any]]:
         """Restore one of this member's data sets from replicas, yielding progress. Raises `OperatorRefusal`."""
         return self._transfers.restore(name, version)
 

@@ -81,7 +81,7 @@ class Transfers:
         fetch = new_download.fetch.hex()
         return next(download for download in await self.arrivals() if download["fetch"] == fetch)
 
-    async def restore(self, name: str, version: int) -> AsyncGenerator[dict[str, Any], None]:
+    async def restore(self, name: str, version: int) -> AsyncGenerator[dict[str, Any]]:
         """Restore a version of one of this member's data sets, yielding progress. Raises `OperatorRefusal`."""
         data = f"{self._org}/{name}"
         newest = sharing.data_set(view(self._state, sharing.NAME), data)

@@ -18,7 +18,7 @@ def votes_count(org: OrgId, replica: Replica, keys: MemberKeys, health: Transpor
         return False
     try:
         return _has_voting_key(org, replica.state, keys) and _has_voting_peer(replica.state, health)
-    except (OSError, DecodeError):
+    except OSError, DecodeError:
         return False  # The status must stay readable, because it reports the damaged ledger.
 
 

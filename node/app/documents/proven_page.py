@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import zip_longest
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from node.base.codec import decode
 from node.base.errors import ExplainedError
@@ -24,8 +24,6 @@ FILE_BYTES_MAX: Final = 32 << 20
 PROOF_BYTES_MAX: Final = 32 << 20
 """Limit on the decompressed proofs. A training round of four members takes about 5 KiB."""
 QUOTED_CHARACTERS: Final = 100
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +49,7 @@ class PageKind:
         # Mail, editors and version control may add a byte order mark, CRLF line ends or final whitespace. None shows.
         return content.removeprefix(b"\xef\xbb\xbf").replace(b"\r\n", b"\n").rstrip(b" \t\n") + b"\n"
 
-    def unpack(
+    def unpack[T](
         self, path: Path, content: bytes, embedded: type[T], by_format: Mapping[int, type[T]] | None = None
     ) -> tuple[int, str, T]:
         """The format, the proof element's text, and the data in it, which is not verified yet.

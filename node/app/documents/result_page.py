@@ -156,7 +156,7 @@ def _shows_same(version: int, record: QueryRecord, state: bytes, latest: Report)
     """Whether a format gives the latest report. It may fail on fields and results that were added after it."""
     try:
         return version == LATEST_FORMAT or _report(version, record, state) == latest
-    except (ValueError, AnalyticsError):
+    except ValueError, AnalyticsError:
         return False
 
 

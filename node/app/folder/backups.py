@@ -21,5 +21,5 @@ def read_last_backup(folder: Folder) -> tuple[int | None, tuple[str, ...]]:
     try:
         time_ms, *saved = folder.last_backup.read_text().split()
         return int(time_ms), tuple(name for name in key_files(folder) if name not in saved)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None, ()

@@ -21,7 +21,7 @@ def read_term_ms(folder: Folder) -> int:
     """The length of a term: the default, unless the folder has a readable record of another."""
     try:
         return max(1, int(folder.tls_days.read_bytes())) * DAY_MS
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return TLS_DAYS * DAY_MS
 
 

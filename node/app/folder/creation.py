@@ -208,7 +208,7 @@ def _is_free(port: int) -> bool:
     try:
         with socket.socket() as probe:
             probe.bind(("", port))
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         return False
     return True
 

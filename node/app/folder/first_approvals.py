@@ -144,7 +144,7 @@ def _read(path: Path) -> FirstApproval | None:
     try:
         document = read_object(path.read_bytes())
         return FirstApproval.model_validate(with_layouts(document, document.get("layouts")))
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
 
 

@@ -35,7 +35,7 @@ def newer_files(folder: Folder) -> Iterator[NewerFormat]:
             check()
         except NewerFormat as error:
             yield error
-        except (FileError, OSError, DecodeError):
+        except FileError, OSError, DecodeError:
             continue
 
 

@@ -136,7 +136,7 @@ def read_introduction(root: Path, chain: Digest) -> StoredIntroduction | None:
     """
     try:
         stored = decode(StoredIntroduction, introduction_file(root).read_bytes())
-    except (FileNotFoundError, DecodeError):
+    except FileNotFoundError, DecodeError:
         return None
     return stored if stored.introduction.chain == chain else None
 

@@ -126,7 +126,7 @@ def _read(folder: Folder) -> _Identity | None:
     try:
         content = read_object((folder.root / _MARKER).read_bytes())
         return _Identity(str(content["path"]), int(content["inode"]))
-    except (FileNotFoundError, KeyError, TypeError, ValueError):
+    except FileNotFoundError, KeyError, TypeError, ValueError:
         return None
 
 

@@ -368,7 +368,7 @@ class _FolderPath:
     def __init__(self, name: str) -> None:
         self._name = name
 
-    def __get__(self, folder: "Folder", owner: type) -> Path:
+    def __get__(self, folder: Folder, owner: type) -> Path:
         return _joined(folder.root, self._name)
 
 

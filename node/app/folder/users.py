@@ -103,7 +103,7 @@ class Users:
             return None
         try:
             account = _parse(self._path(name).read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return account if account.name == name else None
 

@@ -23,7 +23,7 @@ def read_confirmed_ms(folder: Folder) -> int:
     """The time of the last confirmation; 0 if there is none, or its file is damaged."""
     try:
         return int(folder.confirmed_date.read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0
 
 

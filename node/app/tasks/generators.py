@@ -27,7 +27,7 @@ def generator_warnings(source: str) -> Iterator[str]:
 def _generator_lines(text: str) -> list[int]:
     try:
         module = ast.parse(text)
-    except (SyntaxError, ValueError, RecursionError):
+    except SyntaxError, ValueError, RecursionError:
         # Running the program reports it, with the line.
         return []
     own_classes = {node.name for node in module.body if isinstance(node, ast.ClassDef)}

@@ -20,7 +20,7 @@ def iso(time_ms: int) -> str:
     """Format a time as `2026-01-31T08:00:00Z`. Out-of-range times, which contracts may contain, stay numeric."""
     try:
         moment = datetime.datetime.fromtimestamp(time_ms / 1000, datetime.UTC)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return f"{time_ms} ms"
     return moment.isoformat(timespec="seconds").replace("+00:00", "Z")
 

@@ -8,9 +8,7 @@ import typing
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 U32 = struct.Struct(">I")
 _SIZES: dict[Any, int] = {}
@@ -35,7 +33,7 @@ def register_check(new_type: Any, check: Callable[[Any], bool]) -> None:
     _CHECKS[new_type] = check
 
 
-def caches_encoding(cls: type[T]) -> type[T]:
+def caches_encoding[T](cls: type[T]) -> type[T]:
     """Class decorator: store a decoded value's bytes in its cached property `encoded`, and reuse them to encode it.
 
     For frozen dataclasses. A value has only one encoding, so the bytes are the same as if it were encoded again.
@@ -49,7 +47,7 @@ def has_cached_encoding(cls: Any) -> bool:
     return cls in _CACHING_CLASSES
 
 
-def versioned(name: str, original: int | None = 1) -> Callable[[type[T]], type[T]]:
+def versioned[T](name: str, original: int | None = 1) -> Callable[[type[T]], type[T]]:
     """Class decorator: `name` is a later field, such as a version, whose `original` value isn't encoded.
 
     So earlier records keep their encoding. Any other value is encoded first, after `VERSION_MARK`. The class's first

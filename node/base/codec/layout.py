@@ -1,12 +1,10 @@
 """Encodes values to bytes and decodes them, by the type hints of dataclasses."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 from node.base.codec.hints import DecodeError
 from node.base.codec.reading import reader
 from node.base.codec.writing import writer
-
-T = TypeVar("T")
 
 
 def encode(value: Any, as_type: Any = None) -> bytes:
@@ -20,7 +18,7 @@ def encode(value: Any, as_type: Any = None) -> bytes:
     return b"".join(parts)
 
 
-def decode(as_type: type[T], data: bytes) -> T:
+def decode[T](as_type: type[T], data: bytes) -> T:
     """The value of `as_type` whose encoding is exactly `data`. Raises `DecodeError`."""
     hint: Any = as_type
     data = bytes(data)

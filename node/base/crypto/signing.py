@@ -35,7 +35,7 @@ def verify(public_key: bytes, message: bytes, signature: bytes) -> bool:
     """Whether the signature is valid. Malformed keys and signatures are not."""
     try:
         VerifyKey(public_key).verify(message, signature)
-    except (BadSignatureError, ValueError):
+    except BadSignatureError, ValueError:
         return False
     return True
 

@@ -48,7 +48,7 @@ class Environment:
     path: Path
     """Absolute."""
 
-    def inspect(self) -> "Interpreter":
+    def inspect(self) -> Interpreter:
         """Ask its Python what it has. Blocking; raises `UnusableEnvironment`."""
         python = self.path / "bin" / "python"
         create = f"{os.path.realpath(sys.executable)} -m venv {self.path}"

@@ -32,7 +32,7 @@ class ExtraFiles:
     job: str | None = None
     """The only folder of the store that is searched. None means all, which suits commands whose results stay local."""
 
-    def for_job(self, job: bytes) -> "ExtraFiles":
+    def for_job(self, job: bytes) -> ExtraFiles:
         """Hide other jobs' files, which a program could otherwise name by digest and leak through its updates."""
         return replace(self, job=job.hex())
 

@@ -270,7 +270,7 @@ class _Relay:
         self._flushed: asyncio.Future[Any] | None = None
         self._pause: asyncio.Timeout | None = None
 
-    def flush(self) -> "asyncio.Future[Any]":
+    def flush(self) -> asyncio.Future[Any]:
         """Flush the decoder as soon as the stream has nothing more to read. The future is done afterwards."""
         self._flushed = self._flushed or asyncio.get_running_loop().create_future()
         if self._pause is not None and not self._pause.expired():

@@ -158,7 +158,7 @@ def parse_requirement(line: str) -> Requirement | None:
     try:
         if len(line) <= REQUIREMENT_CHARACTERS_MAX and line.isprintable() and not (parsed := Requirement(line)).url:
             return parsed if parsed.marker is None or parsed.marker.evaluate() else None
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         pass
     raise RequirementError(
         f"The program declares the invalid requirement {line[:REQUIREMENT_CHARACTERS_MAX]!r}. Write a package name "

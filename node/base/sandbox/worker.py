@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 from pydantic import BaseModel
 
@@ -13,7 +13,6 @@ from node.base.sandbox.framing import FrameError, cut_body, read_header
 from node.base.sandbox.process import GONE, ChildProcess
 from node.base.sandbox.serving import connect
 
-_Header = TypeVar("_Header", bound=BaseModel)
 Reply = tuple[BaseModel, Sequence[bytes]]
 
 _ENVIRONMENT: Final = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "ARROW_DEFAULT_MEMORY_POOL": "system"}
@@ -40,9 +39,9 @@ class WorkerProcess:
         """The process's id, if it is running."""
         return self._process.pid if self._process is not None and self._process.lives else None
 
-    async def request(
-        self, request: BaseModel, parts: Sequence[bytes], reply: type[_Header]
-    ) -> tuple[_Header, list[bytes]]:
+    async def request[Header: BaseModel](
+        self, request: BaseModel, parts: Sequence[bytes], reply: type[Header]
+    ) -> tuple[Header, list[bytes]]:
         """Return the reply to a request, with its parts. Cancelling kills the process. Raises `error`."""
         async with self._lock:
             for _ in range(self.attempts):

@@ -169,7 +169,7 @@ def _is_built_in(job: Path) -> bool:
         return False
     try:
         return not JobFile.read(job).family.runs_program
-    except (ExplainedError, OSError):
+    except ExplainedError, OSError:
         return False
 
 

@@ -4,8 +4,6 @@ Rounds only increase: after `move_to(r)` nothing is signed for a round below r. 
 message to disk before sending it.
 """
 
-from typing import TypeVar
-
 from node.base.ports import Signer
 from node.base.types import (
     Block,
@@ -24,7 +22,6 @@ from node.base.types import (
 )
 
 Signed = Proposal | Vote | RoundChange
-_S = TypeVar("_S", Proposal, Vote, RoundChange)
 
 
 def kind_of(message: Signed) -> VoteKind:
@@ -111,7 +108,7 @@ class VoteSigner:
         assert self._signer is not None, "only voters sign"
         return Signature(self._signer.sign(message))
 
-    def _keep(self, kind: VoteKind, message: _S) -> _S:
+    def _keep[S: (Proposal, Vote, RoundChange)](self, kind: VoteKind, message: S) -> S:
         # A second vote would be a bug of this program: stop before it is sent (tendermint#5668).
         assert kind not in self._signed, f"{kind.name} of height {self._height} round {self._round} is signed already"
         self._signed[kind] = message

@@ -55,7 +55,7 @@ class Ancestor:
         """The derived data set's name for each column that it has kept."""
         return {column.source: column.derived for column in self.columns}
 
-    def renamed(self, names: Mapping[str, str]) -> "Ancestor":
+    def renamed(self, names: Mapping[str, str]) -> Ancestor:
         """As an ancestor of a further data set, in which the derived one's columns have these names."""
         kept = (KeptColumn(own, names[name]) for own, name in self.names.items() if name in names)
         return replace(self, columns=tuple(kept), is_direct=False)

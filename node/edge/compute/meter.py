@@ -26,7 +26,7 @@ class Load:
     gpus: tuple[tuple[float, int], ...] = ()
     """Only for the whole machine: the utilization (0 to 1) and used memory of each GPU."""
 
-    def __add__(self, other: "Load") -> "Load":
+    def __add__(self, other: Load) -> Load:
         rates = [rate for rate in (self.network_bytes_s, other.network_bytes_s) if rate is not None]
         return Load(
             self.cores + other.cores,

@@ -32,7 +32,7 @@ class _Slot:
     needs: Resources
     pool: str
     pool_size: Resources
-    granted: "asyncio.Future[None]" = field(default_factory=asyncio.Future)
+    granted: asyncio.Future[None] = field(default_factory=asyncio.Future)
 
 
 class Room:

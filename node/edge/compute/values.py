@@ -27,7 +27,7 @@ def to_extended_json(value: Any, *, is_final: bool) -> bytes:
     """Like `to_json`, but also encodes NaN and infinities, and dates and times as ISO 8601 strings."""
     try:
         return json.dumps(value, allow_nan=False).encode()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return to_json(_extended(_to_builtin_types(value, missing_time=None), is_final))
 
 

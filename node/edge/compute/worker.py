@@ -68,7 +68,7 @@ class Worker:
         """Why the engine killed the process during an item."""
 
     @classmethod
-    async def start(cls, work: WorkRange, gpus: Sequence[Gpu], *, is_sandboxed: bool) -> "Worker":
+    async def start(cls, work: WorkRange, gpus: Sequence[Gpu], *, is_sandboxed: bool) -> Worker:
         """Start the process and let it import the program. Raises `WorkError`."""
         environment = {
             **child_environment(),

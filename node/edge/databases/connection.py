@@ -138,7 +138,7 @@ def _engine(database: Database) -> "Engine":
             f"SQLAlchemy has no driver for the url of source {database.name}: check the part before ://, "
             "or install the package with that dialect"
         ) from None
-    except (exc.SQLAlchemyError, ValueError, TypeError):
+    except exc.SQLAlchemyError, ValueError, TypeError:
         raise DatabaseError(
             f"the url of source {database.name} is invalid: expected DIALECT://USER@HOST:PORT/DATABASE"
         ) from None

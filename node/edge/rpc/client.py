@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
+from typing import Any, Concatenate, Self, cast
 
 import grpc
 
@@ -27,9 +27,6 @@ from node.edge.rpc.socket import socket_path
 from node.edge.rpc.study_shapes import QueryResult, StudyReview
 from node.edge.rpc.topics import Topic
 from node.edge.rpc.types import LAYOUTS_KEY, BlockOutcome, Outcome
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
 class _Stub:
@@ -72,7 +69,7 @@ class OperatorClient:
     ) -> None:
         await self._channel.close()
 
-    async def call(
+    async def call[**P, T](
         self, method: Callable[Concatenate[Calls, P], Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Make one of the calls in `node.edge.rpc.calls.Calls`, with that method's arguments and result."""
@@ -129,7 +126,7 @@ class OperatorClient:
         query = operator_pb2.Query(topic=topic, arguments=json.dumps(arguments))
         return await self._json(self._stub.Read(query, timeout=CALL_TIMEOUT_S))
 
-    async def query(self, topic: Topic[T], **arguments: Any) -> T:
+    async def query[T](self, topic: Topic[T], **arguments: Any) -> T:
         """Like `read`, with the result type that the daemon's query for this topic is checked against."""
         return cast(T, await self.read(topic.name, **arguments))
 
@@ -312,11 +309,11 @@ class OperatorClient:
         finally:
             stream.cancel()
 
-    async def _json(self, call: Awaitable[operator_pb2.Json]) -> T:
+    async def _json[T](self, call: Awaitable[operator_pb2.Json]) -> T:
         """Decode a JSON reply. The type isn't checked here: mypy checks it where the daemon builds the document."""
         return cast(T, _document(await self._call(call)))
 
-    async def _call(self, call: Awaitable[T]) -> T:
+    async def _call[T](self, call: Awaitable[T]) -> T:
         try:
             return await call
         except grpc.aio.AioRpcError as error:
@@ -350,7 +347,7 @@ def _request_of(rpc: str, values: Sequence[Any]) -> Any:
     return getattr(operator_pb2, message.name)(**fields)
 
 
-def query_blocking(folder: Path, topic: Topic[T]) -> T:
+def query_blocking[T](folder: Path, topic: Topic[T]) -> T:
     """Like `OperatorClient.query`, for code without an event loop. Raises `OperatorError`."""
     with grpc.insecure_channel(f"unix:{socket_path(folder)}") as channel:
         stub = operator_pb2_grpc.OperatorStub(channel)  # type: ignore[no-untyped-call]

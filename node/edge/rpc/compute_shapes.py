@@ -1,8 +1,6 @@
 """The types of the daemon's JSON documents about tasks, offers and leases. See `shapes` for the conventions."""
 
-from typing import Any
-
-from typing import TypedDict
+from typing import Any, TypedDict
 
 
 class LedgerTask(TypedDict):

@@ -146,7 +146,7 @@ class DataGrant(TypedDict):
 class ListedDataSet(DataSet):
     """A registered data set with this member's downloads and grants for it."""
 
-    here: list["Arrival"]
+    here: list[Arrival]
     grants: list[DataGrant]
     """Those that this member gave or received."""
     intermediate_of: list[str]

@@ -5,14 +5,12 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, create_model
 from pydantic_core import to_jsonable_python
 
 from node.edge.rpc.types import OperatorRefusal
-
-F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 
 CALL_TIMEOUT_S: Final = 10.0
 _ATTRIBUTE: Final = "operator_call"
@@ -67,7 +65,7 @@ class Call:
         return create_model(self.name, __config__=_STRICT, **fields)
 
 
-def call(timeout_s: float = CALL_TIMEOUT_S, *, rpc: str = "") -> Callable[[F], F]:
+def call[F: Callable[..., Awaitable[Any]]](timeout_s: float = CALL_TIMEOUT_S, *, rpc: str = "") -> Callable[[F], F]:
     """Declare a method as a call.
 
     `rpc` is only for the calls that daemons up to 0.6.0 serve by an RPC of their own. The fields of its request are the

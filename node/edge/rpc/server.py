@@ -134,7 +134,7 @@ class OperatorBackend(Calls, Protocol):
         """This organisation's newest card on the ledger; empty if it was never admitted."""
         ...
 
-    def restore_data(self, name: str, version: int) -> AsyncGenerator[dict[str, Any], None]:
+    def restore_data(self, name: str, version: int) -> AsyncGenerator[dict[str, Any]]:
         """Restore one of this member's data sets from replicas, yielding progress."""
         ...
 

@@ -6,15 +6,13 @@ socket against the same type.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from node.edge.rpc import compute_shapes, data_shapes, linkage_shapes, privacy_shapes, shapes, study_shapes
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
-class Topic(Generic[T]):
+class Topic[T]:
     """A query whose result has type `T`."""
 
     name: str

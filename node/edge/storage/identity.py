@@ -12,7 +12,7 @@ import json
 import re
 import secrets
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from node.base.addresses import is_address
 from node.base.codec import DecodeError, decode, encode
@@ -36,7 +36,6 @@ with optional_imports("cryptography"):
     from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
     from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-T = TypeVar("T")
 
 EVERY_INTERFACE = ("0.0.0.0", "[::]", "::", "*")
 """Wildcard hosts, which can be listened on but not connected to."""
@@ -263,7 +262,7 @@ def _iso(time_ms: int) -> str:
     """Format a block time as ISO 8601 in UTC, or as the raw number if it is out of range."""
     try:
         return datetime.datetime.fromtimestamp(time_ms / 1000, datetime.UTC).isoformat(timespec="milliseconds")
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return str(time_ms)
 
 
@@ -283,7 +282,7 @@ def from_json(path: Path, own_format: str, bytes_max: int) -> dict[str, Any]:
     return content
 
 
-def decode_part(path: Path, content: dict[str, Any], name: str, kind: type[T]) -> T:
+def decode_part[T](path: Path, content: dict[str, Any], name: str, kind: type[T]) -> T:
     """Remove the base64 field `name` from `content` and decode it. Raises `FileDamaged`."""
     text = content.pop(name, None)
     if not isinstance(text, str):

@@ -8,7 +8,7 @@ import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from node.base.codec import DecodeError, decode
 from node.base.ports import TransactionRecord
@@ -40,8 +40,6 @@ WAIT_S = 5.0
 
 # With damaged files, SQLite's own error messages may contain text that is not UTF-8.
 _SQLITE_ERRORS = (sqlite3.Error, UnicodeDecodeError)
-
-T = TypeVar("T")
 
 
 class SqliteReader:
@@ -332,7 +330,7 @@ class SqliteReader:
             raise self._damaged("a stored value has the wrong type")
         return value
 
-    def _decoded(self, kind: type[T], stored: object, height: int) -> T:
+    def _decoded[T](self, kind: type[T], stored: object, height: int) -> T:
         try:
             return decode(kind, self._blob(stored))
         except DecodeError as error:

@@ -3,11 +3,8 @@
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from node.edge.transport.rate_limiter import RateLimiter
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +38,7 @@ class NetworkRateLimiter:
         return RateLimiter(1 / rate.every_s, rate.at_once, self._clock)
 
 
-def select_evictions(items: Sequence[T], network_of: Callable[[T], str], *, each_max: int, all_max: int) -> list[T]:
+def select_evictions[T](items: Sequence[T], network_of: Callable[[T], str], *, each_max: int, all_max: int) -> list[T]:
     """Choose the items to evict so that at most `each_max` remain per network, and `all_max` in total.
 
     `items` are ordered oldest first. The network with the most items loses its oldest first, so a network with a single

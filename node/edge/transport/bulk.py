@@ -104,7 +104,7 @@ class BulkSession(Session):
         self._idle_frames = RateLimiter(IDLE_FRAMES_PER_S, IDLE_FRAMES_AT_ONCE, clock)
         self._cheap_frames = RateLimiter(CHEAP_FRAMES_PER_S, CHEAP_FRAMES_AT_ONCE, clock)
 
-    async def fetch(self, body: bytes) -> AsyncGenerator[bytes | memoryview, None]:
+    async def fetch(self, body: bytes) -> AsyncGenerator[bytes | memoryview]:
         """Send a request and yield the chunks of the response. Raises `LinkError`."""
         if len(body) > REQUEST_BYTES_MAX:
             raise ValueError(f"request of {len(body)} bytes exceeds the limit of {REQUEST_BYTES_MAX}")

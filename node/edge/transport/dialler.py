@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from node.base.ports import LinkError, Members
 from node.edge.transport.claims import claim
@@ -28,10 +28,8 @@ from node.edge.transport.router import Router
 from node.edge.transport.session import Link, Session, error_of, settle, strip_traceback
 from node.edge.transport.stream import SERVICE, FrameStream, check_hello, hello_frame
 
-S = TypeVar("S", bound=Session)
 
-
-class Dialler(Generic[S]):
+class Dialler[S: Session]:
     """Maintains a link to one peer for one purpose, retrying with exponential backoff and jitter."""
 
     def __init__(

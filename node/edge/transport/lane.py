@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Generic, TypeVar
 
 from node.base.ports import LinkError, Members
 from node.base.types import OrgId
@@ -11,10 +10,8 @@ from node.edge.transport.report import Purpose
 from node.edge.transport.session import Link, Session
 from node.edge.transport.stream import FrameStream
 
-S = TypeVar("S", bound=Session)
 
-
-class Lane(Generic[S]):
+class Lane[S: Session]:
     """Holds the single active session with one peer for one purpose.
 
     Both sides apply the same rules, so they keep the same session:

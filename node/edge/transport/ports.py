@@ -39,5 +39,5 @@ def free_port() -> int:
 def _first_ephemeral_port() -> int:
     try:
         return int(_RANGE.read_text().split()[0])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return _OUTGOING

@@ -12,7 +12,7 @@ class Versions:
     lowest: int
     highest: int
 
-    def common(self, other: "Versions") -> int | None:
+    def common(self, other: Versions) -> int | None:
         """The highest version in both ranges; None if there is none."""
         highest = min(self.highest, other.highest)
         return highest if highest >= max(self.lowest, other.lowest) else None

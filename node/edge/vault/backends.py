@@ -82,7 +82,7 @@ class ChunkStorage:
             self.put(digest, sealed)
         return is_valid
 
-    def link_from(self, source: "ChunkStorage", digests: Iterable[Digest]) -> None:
+    def link_from(self, source: ChunkStorage, digests: Iterable[Digest]) -> None:
         """Store and sync those of these chunks that `source` has. Both must be local folders."""
         present = [digest for digest in digests if os.path.exists(source._path(digest))]
         for digest in present:

@@ -170,7 +170,7 @@ class ExclusionStore:
             if name not in all_retired(self._vault):
                 return Exclusions()
             problem = "missing"
-        except (ValidationError, ExplainedError):
+        except ValidationError, ExplainedError:
             problem = "damaged"
         raise VersionDamaged(
             Message.of(

@@ -68,7 +68,7 @@ def sweep(
     digests = [Digest(bytes.fromhex(line)) for line in lines if _DIGEST.match(line)]
     try:
         place = json.loads(first)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         place = None
     if not isinstance(place, str):
         path.unlink()

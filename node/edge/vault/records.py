@@ -187,7 +187,7 @@ class Records:
         """A number for a restored version: `wanted` if it is free, else the next one."""
         try:
             self.version(name, wanted)
-        except (VersionNotFound, VersionDamaged):
+        except VersionNotFound, VersionDamaged:
             return wanted
         return self.next_number(name)
 

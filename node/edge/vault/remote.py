@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from threading import Event, Lock
-from typing import Any, TypeVar
+from typing import Any
 
 from node.base.extras import install_extra, optional_imports
 from node.edge.vault.errors import VaultError
@@ -20,7 +20,6 @@ from node.edge.vault.locations import redact, scrub
 with optional_imports("fsspec"):
     import fsspec
 
-T = TypeVar("T")
 
 DELAY_S_FIRST = 0.1
 DELAY_S_MAX = 5.0
@@ -154,7 +153,7 @@ class RemoteStore:
         is_network = isinstance(error, ConnectionError | TimeoutError | EOFError)
         return is_network or getattr(error, "status", None) in TRANSIENT_STATUSES
 
-    def _call(self, operation: Callable[..., T], name: str, *arguments: Any) -> T:
+    def _call[T](self, operation: Callable[..., T], name: str, *arguments: Any) -> T:
         """Run an idempotent operation, with exponential backoff and jitter."""
         deadline, delay_s, attempts = math.inf, DELAY_S_FIRST, 0
         while True:
@@ -174,7 +173,7 @@ class RemoteStore:
                 raise failure
             delay_s = min(2 * delay_s, DELAY_S_MAX)
 
-    def _attempt(self, operation: Callable[..., T], name: str, arguments: tuple[Any, ...]) -> T:
+    def _attempt[T](self, operation: Callable[..., T], name: str, arguments: tuple[Any, ...]) -> T:
         with self._lock:
             filesystem, root = connection = self._connection or self._connect()
             # After an error, the state of a session is unknown, so the next attempt opens a new one.

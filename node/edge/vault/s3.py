@@ -147,5 +147,5 @@ def _configured(name: str) -> dict[str, Any]:
     options = {**conf.get("s3", {}), **conf.get("s3a", {})}.get(name) or {}
     try:
         return dict(json.loads(options) if isinstance(options, str) else options)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise OSError(f"{name} in fsspec's configuration for s3 must be a JSON object") from None

@@ -151,6 +151,6 @@ class VersionWriter:
         self._pieces.update(stored.keyed)
 
 
-def _sha256(content: bytes = b"") -> "hashlib._Hash":
+def _sha256(content: bytes = b"") -> hashlib._Hash:
     # `hmac` releases the GIL with this wrapper, but not with `hashlib.sha256` itself or its name.
     return hashlib.sha256(content)

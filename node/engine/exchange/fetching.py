@@ -49,7 +49,7 @@ EARLY_PER_PEER_MAX = 3
 REPORTS_PER_DEADLINE = 4
 
 OnFault = Callable[[OrgId, str], None]
-Messages = AsyncGenerator[bytes | memoryview, None]
+Messages = AsyncGenerator[bytes | memoryview]
 
 
 class CorruptSources(Exception):
@@ -177,7 +177,7 @@ class Fetcher:
 
     async def answers(
         self, holders: Sequence[OrgId], request: Any, bytes_max: int
-    ) -> AsyncGenerator[tuple[ChunkSource, bytes], None]:
+    ) -> AsyncGenerator[tuple[ChunkSource, bytes]]:
         """Request a short response from each source in turn, and yield it with its source."""
         tried: set[ChunkSource] = set()
         # Compute the sources again each time, so that relays are used as soon as the direct link fails.
@@ -254,7 +254,7 @@ class Fetcher:
             run.tasks.clear()
             await ending
 
-    async def _next_inputs(self, run: "_Run") -> list[Input]:
+    async def _next_inputs(self, run: _Run) -> list[Input]:
         machine = run.machine
         wait_s = POLL_S
         if machine.wake_at is not None:
@@ -272,7 +272,7 @@ class Fetcher:
             return [input]
         return [input, SourcesChanged(self.sources(run.search.holders()))]
 
-    def _check_unobtainable(self, run: "_Run", has_response_ended: bool) -> None:
+    def _check_unobtainable(self, run: _Run, has_response_ended: bool) -> None:
         """Report the piece as unobtainable, once, if nothing has arrived for too long. Raises `CorruptSources`."""
         search = run.search
         holders = [holder for holder in search.holders() if holder != self._org]
@@ -287,7 +287,7 @@ class Fetcher:
             run.is_unobtainable = True
             search.watch.unobtainable(f"no source delivered within {wait_ms} ms: {search.fault or 'no response'}")
 
-    def _perform(self, effects: list[TransferEffect], run: "_Run") -> bool:
+    def _perform(self, effects: list[TransferEffect], run: _Run) -> bool:
         """Perform effects. Returns whether the download is complete."""
         for effect in effects:
             match effect:
@@ -303,7 +303,7 @@ class Fetcher:
                     return True
         return False
 
-    async def _request_chunks(self, ask: AskChunks, run: "_Run") -> None:
+    async def _request_chunks(self, ask: AskChunks, run: _Run) -> None:
         """Send one request and store its chunks. Raises `OSError` if the disk fails."""
         piece, source, next_chunk = run.search.piece, ask.source, ask.start
         fault, is_corrupt, quiet_since_ms = "", False, run.quiet_since_ms
@@ -430,7 +430,7 @@ class _EarlyRequest:
         self._first.add_done_callback(self._on_first_message)
         self._end = asyncio.get_running_loop().call_later(2 * EARLY_WAIT_MS / 1000, self.give_up)
 
-    def _on_first_message(self, first: "asyncio.Future[bytes | memoryview | None]") -> None:
+    def _on_first_message(self, first: asyncio.Future[bytes | memoryview | None]) -> None:
         """Forget a failed request, so that it is sent again when the data is needed."""
         if not self._end.cancelled() and not first.cancelled() and first.exception() is not None:
             self._end.cancel()

@@ -72,7 +72,7 @@ class File:
     """
 
     _content: _InMemory | _OnDisk
-    _hash: "hashlib._Hash"
+    _hash: hashlib._Hash
     _size: int
 
     def __init__(
@@ -129,7 +129,7 @@ class File:
             self._reject("the file does not match its digest")
         return is_complete
 
-    def _admit(self, state: "hashlib._Hash", message: bytes | memoryview) -> None:
+    def _admit(self, state: hashlib._Hash, message: bytes | memoryview) -> None:
         """Hash a message if there is space to store the file so far. Blocking."""
         if self._folder is not None:
             # A nameless file is copied when it is stored, so its size counts again too.

@@ -15,13 +15,13 @@ class TooSlow(LinkError):
 
 async def read_with_timeout(
     response: AsyncIterator[bytes | memoryview], progress: TransferProgress
-) -> AsyncGenerator[bytes | memoryview, None]:
+) -> AsyncGenerator[bytes | memoryview]:
     """Yield the chunks of a `Transport.fetch` response. Raises `LinkError`, including `TooSlow`.
 
     `progress` uses the running loop's clock.
     """
     clock = asyncio.get_running_loop().time
-    async with aclosing(cast("AsyncGenerator[bytes | memoryview, None]", response)) as chunks:
+    async with aclosing(cast("AsyncGenerator[bytes | memoryview]", response)) as chunks:
         counted_bytes = 0
         while True:
             try:

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from node.base.codec import encode
 from node.base.crypto import digest
@@ -15,12 +15,11 @@ WAIT_MS = 150
 EARLY_WAIT_MS = 60_000
 """The maximum hold time, used by requests that are sent before the ledger permits the response."""
 
-R = TypeVar("R")
-Chunks = AsyncGenerator[bytes | memoryview, None]
+Chunks = AsyncGenerator[bytes | memoryview]
 
 
 @dataclass(frozen=True, slots=True)
-class Served(Generic[R]):
+class Served[R]:
     """A request type that this member serves."""
 
     request: type[R]

@@ -7,7 +7,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeVar, assert_never
+from typing import Any, Protocol, assert_never
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import BadChunk, BulkRefused, Clock, LinkError, NewBase, Verifier, Writes
@@ -37,8 +37,6 @@ from node.ledger.snapshot import (
     parts_digest,
     verify_head,
 )
-
-R = TypeVar("R")
 
 LOOK_S = 1.0
 """How often the core receives this member's height and the peers' tips. During a download, also after each block."""
@@ -222,7 +220,7 @@ class SnapshotSync(Capability):
         except (OSError, LedgerError) as error:
             self._log(f"could not create a snapshot at height {height}: {error}")
 
-    def _serving(self, request: type[R], read: Callable[[R], bytes | None]) -> Served[R]:
+    def _serving[R](self, request: type[R], read: Callable[[R], bytes | None]) -> Served[R]:
         async def answer(asker: OrgId, asked: R) -> Chunks:
             try:
                 payload = await asyncio.to_thread(read, asked)

@@ -41,7 +41,7 @@ class CapacityTracker:
         """The part of `amount` that one item can use."""
         if not isinstance(self._capacity, ClusterCapacity):
             return amount
-        return Amount(*map(min, astuple(amount), astuple(_amount(self._capacity.item_max))))
+        return Amount(*map(min, astuple(amount), astuple(_amount(self._capacity.item_max)), strict=True))
 
     def why_not(self, needs: Amount, *, is_own: bool) -> str | None:
         """Why the engine cannot run an item with these needs; None if it can."""

@@ -75,7 +75,7 @@ class OwnInputs:
                 # This member wrote it, so the quick parser is safe.
                 files = json.loads(self.path(name).read_bytes()).get("files", {}).values()
             return list(dict.fromkeys([*files, name]))
-        except (OSError, ValueError, AttributeError, TypeError, RecursionError):
+        except OSError, ValueError, AttributeError, TypeError, RecursionError:
             return []
 
     def copies(self, digests: Iterable[str]) -> list[Path]:

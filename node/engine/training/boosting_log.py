@@ -47,7 +47,7 @@ class BoostingProgress:
     """The rounds that the final model has from earlier jobs."""
 
     @staticmethod
-    def of(forest: Forest) -> "BoostingProgress":
+    def of(forest: Forest) -> BoostingProgress:
         """The final progress of the job that made this model."""
         kept = forest.rounds - forest.inherited
         rounds = max(kept, len(forest.training_loss) - 1)

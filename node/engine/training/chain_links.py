@@ -106,7 +106,7 @@ class ChainLinks:
         self._readers: dict[OrgId, asyncio.Task[None]] = {}
         self._resets = count(1)
 
-    async def __aenter__(self) -> "ChainLinks":
+    async def __aenter__(self) -> ChainLinks:
         self._readers = {peer: asyncio.create_task(self._read(peer, 0)) for peer in self._links}
         return self
 
@@ -200,7 +200,7 @@ class ChainLinks:
                         await self._inbox.put(_Arrival(peer, own_id, peer_id, bytes(message)))
                         have, received, heard_s = have + 1, _hash_after(received, message), loop.time()
                 route += asked_s > heard_s + RELAY_SILENCE_S
-            except (LinkError, BadChunk):
+            except LinkError, BadChunk:
                 route += 1
             if heard_s <= asked_s:
                 # A response that was held for that long needs no further pause.

@@ -237,7 +237,7 @@ class TrainingFiles:
         """This member's result of round 0; None if it has none."""
         try:
             return decode(Derived, (self._folder(job) / _DERIVED_FILE).read_bytes())
-        except (FileNotFoundError, DecodeError):
+        except FileNotFoundError, DecodeError:
             return None
 
     def write_finished(self, job: Digest, failure: str) -> None:

@@ -48,7 +48,7 @@ class Heartbeat:
         self._line, self._since_ms = line, self._clock.now().mono_ms
         self._watch.waiting(line)
 
-    async def __aenter__(self) -> "Heartbeat":
+    async def __aenter__(self) -> Heartbeat:
         self._watch.progress.restart()
         self._task = asyncio.create_task(self._run())
         return self

@@ -34,7 +34,7 @@ class InitialSums(ChainedSums):
     script: ScriptSums = field(kw_only=True)
 
     @staticmethod
-    def of(sums: ChainedSums, script: ScriptSums) -> "InitialSums":
+    def of(sums: ChainedSums, script: ScriptSums) -> InitialSums:
         """With the services of `sums`, which serves the messages."""
         return InitialSums(*(getattr(sums, name) for name in ChainedSums.__match_args__), script=script)
 

@@ -20,7 +20,7 @@ class JobTasks:
         self.group: asyncio.TaskGroup | None = None
         """The engine's task group, while it runs."""
 
-    def spawn(self, job_id: Digest, run: Callable[[*Ts], Awaitable[None]], *args: *Ts) -> "asyncio.Task[None]":
+    def spawn(self, job_id: Digest, run: Callable[[*Ts], Awaitable[None]], *args: *Ts) -> asyncio.Task[None]:
         """Run a coroutine in its own task. If it raises, the job is abandoned."""
 
         async def run_isolated() -> None:

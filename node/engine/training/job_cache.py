@@ -2,19 +2,18 @@
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final, TypeVarTuple
 
 from node.base.ports import StateReader
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import CONTRACT
 
-T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 RECORDS_MAX: Final = 8
 
 
-def cached_query(state: StateReader, query: Callable[[View, *Ts], T]) -> Callable[[*Ts], T]:
+def cached_query[*Ts, T](state: StateReader, query: Callable[[View, *Ts], T]) -> Callable[[*Ts], T]:
     """Bind a query of the training contract to the state, and cache its results until the state changes."""
 
     @lru_cache(maxsize=RECORDS_MAX)

@@ -8,13 +8,11 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.types import Digest
-
-T = TypeVar("T")
 
 IDLE_S = 300.0
 """Loading is stopped if its process uses no CPU time between two checks this far apart. It may be waiting for I/O."""
@@ -55,7 +53,7 @@ class Loader:
         """Whether the job's data is being loaded."""
         return job in self._loads
 
-    async def run(self, job: Digest, load: Callable[[], Coroutine[object, object, T]]) -> T:
+    async def run[T](self, job: Digest, load: Callable[[], Coroutine[object, object, T]]) -> T:
         """Return the result of `load()`, which continues if the caller is cancelled. Raises `LearnerError`."""
         while job in self._loads:
             await asyncio.wait([self._loads[job].task])
@@ -90,7 +88,7 @@ class Loader:
             self._events.on_load_failed(job, error)
         self._events.on_loading(job, False)
 
-    async def _run_with_watchdog(self, job: Digest, load: Callable[[], Coroutine[object, object, T]]) -> T:
+    async def _run_with_watchdog[T](self, job: Digest, load: Callable[[], Coroutine[object, object, T]]) -> T:
         try:
             async with asyncio.timeout(None) as limit:
                 watchdog = asyncio.create_task(self._expire_when_idle(job, limit))

@@ -43,7 +43,7 @@ class Report:
         """The algorithm's latest warnings about this member's update. They never leave this member."""
         return self._warnings if self._warned_job == self.worked_on else ()
 
-    def of(self, job: JobView) -> "Report":
+    def of(self, job: JobView) -> Report:
         """Where a job reports. A query only writes to the log, so that the status remains that of training."""
         return self if job.study is None else Report(self._log)
 

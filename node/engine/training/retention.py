@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
@@ -24,8 +24,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
 from node.ledger.contracts.training import job as read_job
 from node.ledger.contracts.training import training_round as round_record
-
-T = TypeVar("T")
 
 SELECTION_DELAY: Final = 3
 """With pooled scores, the ledger may learn this many rounds after a model that it is the best."""
@@ -137,7 +135,7 @@ class ModelRetention:
             self._log(f"cannot delete old training files: {error}")
 
 
-async def _unless_unobtainable(fetch: Callable[[Watch], Coroutine[object, object, T]], what: str) -> T:
+async def _unless_unobtainable[T](fetch: Callable[[Watch], Coroutine[object, object, T]], what: str) -> T:
     """Raises `LearnerError` instead of waiting for a peer that has the file."""
     failure = asyncio.get_running_loop().create_future()
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from node.base.messages import Message
 from node.base.ml.metrics import Evaluation
@@ -21,8 +21,6 @@ from node.engine.training.secure.holding import secure_round
 from node.engine.training.step import Services, Step
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobView
-
-T = TypeVar("T")
 
 POLL_S = 0.1
 DATA_WAIT_MS_MAX = 1_800_000
@@ -80,7 +78,7 @@ class LocalSite:
     def k_min(self) -> int:
         return self.services.egress.k_min
 
-    async def load(self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
+    async def load[T](self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
         step, clock = self.step, self.services.clock
         until_ms = clock.now().mono_ms + DATA_WAIT_MS_MAX
 

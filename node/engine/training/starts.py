@@ -242,7 +242,7 @@ class StartFiles:
             # The job ended during the write, which cannot be cancelled.
             self.path(job.id).unlink(missing_ok=True)
 
-    async def _delete(self, job_view: JobView, getting: "asyncio.Task[None] | None") -> None:
+    async def _delete(self, job_view: JobView, getting: asyncio.Task[None] | None) -> None:
         job = job_view.id
         if getting is not None:
             getting.cancel()

@@ -2,12 +2,11 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar, TypeVarTuple
+from typing import TypeVarTuple
 
 from node.base.buffers.pages import release_pages
 from node.base.machine import trim_heap
 
-T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 INLINE_BYTES_MAX = 256 << 10
@@ -17,7 +16,7 @@ TRIM_VALUES_MIN = 1 << 20
 """The chunks of a smaller model are not worth returning to the system."""
 
 
-async def to_thread_if_large(size: int, work: Callable[[*Ts], T], *args: *Ts) -> T:
+async def to_thread_if_large[*Ts, T](size: int, work: Callable[[*Ts], T], *args: *Ts) -> T:
     """Call `work`, which processes `size` bytes, on a worker thread if `size` exceeds `INLINE_BYTES_MAX`."""
     return work(*args) if size <= INLINE_BYTES_MAX else await asyncio.to_thread(work, *args)
 

@@ -51,7 +51,7 @@ class _StoredLayout:
     wide: tuple[Span, ...]
 
     @classmethod
-    def of(cls, layout: Layout) -> "_StoredLayout":
+    def of(cls, layout: Layout) -> _StoredLayout:
         wide = tuple(Span(*span) for span in layout.wide)
         return cls(layout.length, layout.width, layout.leaf, layout.aggregation, (), wide)
 

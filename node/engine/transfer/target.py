@@ -5,7 +5,6 @@ import weakref
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 from node.base.free_space import require_space
 from node.base.ports import BadChunk
@@ -14,9 +13,6 @@ from node.edge.vault import ChunkStorage, sealed_bytes_max
 from node.edge.vault.places import is_url
 from node.engine.exchange import PIECE_BYTES, Search
 from node.engine.transfer.requests import ChunksRequest, Claim
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class DownloadTarget:
@@ -70,7 +66,7 @@ class DownloadTarget:
         return self._place.put_if_valid(digest, chunk)
 
 
-async def run_to_completion(store: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def run_to_completion[**P, T](store: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run a function in a thread, and wait for it even if cancelled, so that nothing is written afterwards."""
     storing = asyncio.ensure_future(asyncio.to_thread(store, *args, **kwargs))
     try:

@@ -3,14 +3,12 @@
 import traceback
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 OFFLINE_ENVIRONMENT: Final = {"HF_HUB_OFFLINE": "1", "HF_DATASETS_OFFLINE": "1", "WANDB_MODE": "disabled"}
 """Without a network, Hugging Face's libraries would retry for minutes, and `Trainer` would fail to log in to W&B."""
 NETWORK_EVENTS: Final = frozenset(("socket.getaddrinfo", "socket.gethostbyname", "urllib.Request"))
 """The audit events that show an attempt to download something."""
-
-T = TypeVar("T")
 
 
 def numbers_in(metrics: Mapping[str, Any]) -> dict[str, float]:
@@ -18,7 +16,7 @@ def numbers_in(metrics: Mapping[str, Any]) -> dict[str, float]:
     return with_loss({name: float(value) for name, value in metrics.items() if isinstance(value, int | float)})
 
 
-def with_loss(metrics: Mapping[str, T]) -> dict[str, T]:
+def with_loss[T](metrics: Mapping[str, T]) -> dict[str, T]:
     """The metrics. If only one has a name such as `eval_loss`, it is also the `loss`."""
     losses = [value for name, value in metrics.items() if "loss" in name.lower()]
     return {"loss": losses[0], **metrics} if len(losses) == 1 else dict(metrics)

@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -37,7 +37,6 @@ from node.learning.spec.trained_statistics import TrainedStatistics
 if TYPE_CHECKING:
     from node.learning.training.parallel import Rank
 
-Data = TypeVar("Data")
 
 Model = tuple[Preprocessing, Buffer]
 """A preprocessing and its parameters."""
@@ -172,11 +171,11 @@ class Tuner(ABC):
         """Prepare the federated model for training on this member's rows."""
         return model
 
-    def close(self) -> None:  # noqa: B027 optional
+    def close(self) -> None:
         """Discard what training has left behind, before the models are scored."""
 
 
-class Backend(ABC, Generic[Data]):
+class Backend[Data](ABC):
     """Computes with one kind of model. `Data` is what a worker keeps between rounds.
 
     An instance has no state. Methods raise `LearnerError` for input that they cannot use.

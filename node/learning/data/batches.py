@@ -5,7 +5,7 @@ import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -21,8 +21,6 @@ from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 
 _PROGRESS_INTERVAL_S = 5.0
-
-T = TypeVar("T")
 
 
 class Batch(NamedTuple):
@@ -179,7 +177,7 @@ class Batches(_Reader):
         ((_, batch),) = self._read([indices.numpy()], training=True)
         return batch
 
-    def _with_progress(self, number: int, batches: Iterable[T]) -> Iterator[T]:
+    def _with_progress[T](self, number: int, batches: Iterable[T]) -> Iterator[T]:
         line, reported_s = f"epoch {number} of {self.epochs}", time.monotonic()
         for batch in batches:
             yield batch

@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import torch
 from torch.utils.data import BatchSampler, DataLoader
@@ -16,7 +16,6 @@ Lookup = Literal["each", "list", "item"]
 """How a batch is read: `dataset[i]` for each index, `dataset[indices]`, or one `dataset[i]` that is a whole batch."""
 Draw = Callable[[], Iterator[list[int]]]
 """Returns the indices of each batch of an epoch."""
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -27,7 +26,7 @@ class TrainingLoader:
     options: Mapping[str, Any] = field(default_factory=dict)
     _loaders: dict[Hashable, Any] = field(default_factory=dict)
 
-    def cached(self, key: Hashable, create: Callable[[], T]) -> T:
+    def cached[T](self, key: Hashable, create: Callable[[], T]) -> T:
         """The last loader if it has this key, so that persistent workers live across epochs and rounds."""
         if key not in self._loaders:
             self._loaders.clear()

@@ -86,10 +86,10 @@ class Examples:
     def __len__(self) -> int:
         return len(self.indices)
 
-    def __getitem__(self, selection: Any) -> "Examples":
+    def __getitem__(self, selection: Any) -> Examples:
         return replace(self, indices=self.indices[selection])
 
-    def followed_by(self, others: Sequence["Examples"]) -> "Examples":
+    def followed_by(self, others: Sequence[Examples]) -> Examples:
         """See `concatenate`."""
         return concatenate([self, *others])
 

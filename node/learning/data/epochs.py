@@ -3,7 +3,7 @@
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
@@ -14,8 +14,6 @@ from node.learning.data.sampling import Batching
 from node.learning.data.streams import Stream
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import wrap_program_errors
-
-T = TypeVar("T")
 
 
 class OwnEpochs:
@@ -69,7 +67,7 @@ class OwnEpochs:
         """Like `draw`, for these steps in the endless sequence of epochs."""
         return list(self._steps_of(self.draw, steps))
 
-    def _steps_of(self, epoch: Callable[[int], Iterable[T]], steps: range) -> Iterator[T]:
+    def _steps_of[T](self, epoch: Callable[[int], Iterable[T]], steps: range) -> Iterator[T]:
         if not (length := self.count(1)):
             raise self._empty_error()
         before, skipped = divmod(steps.start, length)

@@ -71,7 +71,7 @@ class Matching:
         opened: tables.Rows,
         read_as: Sequence[str],
         categories: Mapping[str, Sequence[str]] | None = None,
-    ) -> "Matching":
+    ) -> Matching:
         is_private = recipe.privacy is not None and categories is None
         legacy: Legacy = "job" if LEGACY_MATCHING in read_as else None
         return cls(legacy, opened.rounded, categories or {}, is_private, zone_choice(read_as), CELLWISE in read_as)
@@ -97,7 +97,7 @@ class _Column:
     matching: Matching
 
     @classmethod
-    def of(cls, table: pa.Table, name: str, rows: RowNumbers, matching: Matching = _DEFAULT_MATCHING) -> "_Column":
+    def of(cls, table: pa.Table, name: str, rows: RowNumbers, matching: Matching = _DEFAULT_MATCHING) -> _Column:
         stored = pa.float32() if name in matching.rounded else table[name].type
         return cls(name, _normalize_cells(table[name]), rows, stored, matching)
 

@@ -8,7 +8,7 @@ import itertools
 import operator
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 import torch
@@ -27,7 +27,6 @@ DRAWS_PER_EXAMPLE_MAX: Final = 1000
 """A sampler without a length counts as endless once an epoch has this many draws for each example."""
 
 Mask = np.ndarray[Any, np.dtype[np.bool_]]
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +39,7 @@ class Batching:
     avoids_single: bool = False
     """Whether a last batch of one example joins the previous one, because BatchNorm may fail on it."""
 
-    def group(self, examples: Iterable[T]) -> Iterator[list[T]]:
+    def group[T](self, examples: Iterable[T]) -> Iterator[list[T]]:
         """Yield the batches."""
         source = iter(examples)
         batch = list(itertools.islice(source, self.rows))
@@ -77,7 +76,7 @@ class Sampling:
     yields_batches: bool = False
 
     @classmethod
-    def of(cls, loader: DataLoader[Any]) -> "Sampling":
+    def of(cls, loader: DataLoader[Any]) -> Sampling:
         """The sampling of a loader with a map-style data set."""
         if loader.batch_size is not None:
             return cls(loader.sampler, loader.drop_last)
@@ -145,11 +144,11 @@ def length_of(iterable: Any) -> int | None:
     """The length of a sampler or stream, if it has one. A wrapper has `__len__` even if what it wraps does not."""
     try:
         return len(iterable)
-    except (TypeError, NotImplementedError):
+    except TypeError, NotImplementedError:
         return None
 
 
-def _at_most(draws: Iterator[T], limit: int) -> Iterator[T]:
+def _at_most[T](draws: Iterator[T], limit: int) -> Iterator[T]:
     yield from itertools.islice(draws, limit)
     for _ in draws:
         raise ProgramError(f"The DataLoader's sampler has not ended after {limit} draws. End it after one epoch.")

@@ -65,7 +65,7 @@ class _File:
                 if sum(len(part.rows) for part in pending) >= block_rows(len(self.opened.names)):
                     yield joined(pending)
                     pending = []
-        except (LearnerError, OSError):
+        except LearnerError, OSError:
             self.require_unchanged()
             raise
         self.require_unchanged()

@@ -53,13 +53,13 @@ class Survey:
     magnitudes: np.ndarray[Any, np.dtype[np.float64]]
     """The sum of each example's absolute values, which augmentation changes little."""
 
-    def identity_in(self, other: "Survey") -> Identity:
+    def identity_in(self, other: Survey) -> Identity:
         """How this pass's examples can be recognized in another."""
         if np.isin(other.contents, self.contents).all():
             return "content"
         return "position" if self.has_order_of(other) else "unknown"
 
-    def has_order_of(self, other: "Survey") -> bool:
+    def has_order_of(self, other: Survey) -> bool:
         """Whether there is evidence that both passes have the same example at each position."""
         if np.array_equal(self.contents, other.contents):
             return True
@@ -75,11 +75,11 @@ class Survey:
         threshold = max(_CORRELATION_MIN, 4 / math.sqrt(len(first)))
         return bool(first @ second > threshold * np.linalg.norm(first) * np.linalg.norm(second))
 
-    def has_targets_of(self, other: "Survey") -> bool:
+    def has_targets_of(self, other: Survey) -> bool:
         """Whether both passes have the same targets in the same order."""
         return self.counts == other.counts and np.array_equal(self.labels, other.labels, equal_nan=True)
 
-    def is_shuffled_in(self, other: "Survey") -> bool:
+    def is_shuffled_in(self, other: Survey) -> bool:
         """Whether there is evidence that the other pass has another order."""
         is_permutation = np.array_equal(np.sort(self.contents), np.sort(other.contents))
         return not np.array_equal(self.contents, other.contents) if is_permutation else not self.has_targets_of(other)
@@ -236,7 +236,7 @@ def _label(batch: Any) -> float:
     try:
         _, (target,) = batch
         return float(target)
-    except (TypeError, ValueError, RuntimeError):
+    except TypeError, ValueError, RuntimeError:
         return math.nan
 
 
@@ -262,5 +262,5 @@ def _parts(value: Any) -> Iterator[Any]:
         # Equal objects may have different pickles. They then count as augmented, which is safe.
         try:
             yield pickle.dumps(value)
-        except (pickle.PicklingError, TypeError, AttributeError):
+        except pickle.PicklingError, TypeError, AttributeError:
             yield str(id(value)).encode()

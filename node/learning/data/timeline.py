@@ -54,7 +54,7 @@ class Timeline:
         """Whether each row has both a group and a time."""
         return (self.groups >= 0) & ~np.isnan(self.times)
 
-    def part(self, selection: np.ndarray[Any, Any]) -> "Timeline":
+    def part(self, selection: np.ndarray[Any, Any]) -> Timeline:
         """Return the rows that these indices or this mask select."""
         return replace(
             self,

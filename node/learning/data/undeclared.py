@@ -32,7 +32,7 @@ class Undeclared:
     """If the column is lagged, how many of the file's rows have each category."""
 
     @classmethod
-    def of(cls, first_code: int, spellings: Iterable[str]) -> "Undeclared":
+    def of(cls, first_code: int, spellings: Iterable[str]) -> Undeclared:
         """Number the categories in order, and name each after its first spelling."""
         names: dict[str, str] = {}
         for spelling in spellings:
@@ -50,7 +50,7 @@ class Undeclared:
             counts = np.minimum(counts, self.counts_max)
         return dict(zip(self.names, counts.tolist(), strict=True))
 
-    def capped_at(self, codes: Codes) -> "Undeclared":
+    def capped_at(self, codes: Codes) -> Undeclared:
         """Never count more rows than `codes` has, so that copies of one row cannot get its category shared."""
         return replace(self, counts_max=tuple(self.counts(codes).values()))
 

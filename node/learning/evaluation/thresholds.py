@@ -17,7 +17,7 @@ class Threshold:
     negative: str
 
     @staticmethod
-    def parse(recipe: Recipe, given: float | str) -> "Threshold":
+    def parse(recipe: Recipe, given: float | str) -> Threshold:
         """Read a probability of the second class, or `CLASS=PROBABILITY`. Raises `LearnerError`."""
         classes = recipe.classes or ("0", "1")
         if not recipe.is_classification or len(classes) > 2:

@@ -15,7 +15,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import psutil
 
@@ -36,10 +36,8 @@ _SILENCED: Final = {
     "tensorboardX.writer": ("FileWriter.add_event", "FileWriter.flush", "FileWriter.close"),
 }
 
-Result = TypeVar("Result")
 
-
-def run_isolated(function: Callable[[], Result]) -> Result:
+def run_isolated[Result](function: Callable[[], Result]) -> Result:
     """The result of `function`, which must call `report_progress` regularly. Raises `FlowerError`."""
     with tempfile.TemporaryDirectory(prefix="lepton-probe-") as scratch, tempfile.TemporaryFile() as channel:
         if not (child := os.fork()):

@@ -52,5 +52,5 @@ def _imports(source: str, package: list[str]) -> Iterator[str]:
 def _nodes(source: str | bytes) -> Iterator[ast.AST]:
     try:
         return ast.walk(ast.parse(source))
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return iter(())

@@ -86,6 +86,6 @@ def _is_pretrained(model: Any) -> bool:
 def _input_embeddings(model: Any) -> list[nn.Embedding | nn.EmbeddingBag]:
     try:
         layer = model.get_input_embeddings()
-    except (AttributeError, NotImplementedError):
+    except AttributeError, NotImplementedError:
         return []
     return list(_embeddings(layer).values()) if isinstance(layer, nn.Module) else []

@@ -33,7 +33,7 @@ def is_helper(recipe: Recipe, name: str, function: Callable[..., Any]) -> bool:
 def _fits(name: str, function: Callable[..., Any]) -> bool:
     try:
         bound = inspect.signature(function).bind(*HOOK_PARAMETERS[name])
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     # evaluate(model, loader, device) is a common helper with the same number of parameters.
     return name != "evaluate" or list(bound.arguments)[1:] == ["batches", "config"]

@@ -6,7 +6,7 @@ import weakref
 from collections.abc import Iterable, Iterator, Sized
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from torch.utils.data import IterableDataset
 
@@ -15,8 +15,6 @@ from node.learning.script.environment import ScriptError
 LOADERS_MAX: Final = 64
 """How many loaders keep their position. The least recently used one counts as new."""
 _END: Final = object()
-
-T = TypeVar("T")
 
 
 class _Cursor:
@@ -89,7 +87,7 @@ class _Progress:
 _progress: Final = _Progress()
 
 
-class RoundBatches(Generic[T]):
+class RoundBatches[T]:
     """The result of `batches`. Each iteration over it yields the loader's next `len(self)` batches."""
 
     def __init__(self, loader: Iterable[T], steps: int) -> None:
@@ -111,7 +109,7 @@ class RoundBatches(Generic[T]):
         return getattr(self.loader, name)
 
 
-def batches(loader: Iterable[T], *, steps_per_round: int) -> RoundBatches[T]:
+def batches[T](loader: Iterable[T], *, steps_per_round: int) -> RoundBatches[T]:
     """Return the next `steps_per_round` batches of `loader`, continuing where the previous round stopped.
 
         for epoch in lepton.rounds(model, examples=len(dataset)):

@@ -2,7 +2,7 @@
 
 import os
 import sys
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 from node.base.messages import is_detail
 from node.base.ml.ports import LearnerError
@@ -20,8 +20,6 @@ UNWRAPPED_SETTING: Final = "removes_data_parallel"
 """The key in a job's `config` that is present if its draft has removed that wrapper."""
 
 _NO_DEFAULT: Final = object()
-
-T = TypeVar("T")
 
 
 class ScriptError(LearnerError):
@@ -51,7 +49,7 @@ def is_evaluation() -> bool:
 @overload
 def data_path() -> str: ...
 @overload
-def data_path(default: T) -> str | T: ...
+def data_path[T](default: T) -> str | T: ...
 def data_path(default: Any = _NO_DEFAULT) -> Any:
     """Return the path of the file or folder that this member approved for the job. It is read-only.
 

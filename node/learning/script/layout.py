@@ -61,12 +61,12 @@ class Layout:
         return json.dumps(fields, indent=1)
 
     @staticmethod
-    def decode(text: str | bytes) -> "Layout":
+    def decode(text: str | bytes) -> Layout:
         """The inverse of `encode`."""
         return Layout(**json.loads(text))
 
     @staticmethod
-    def in_source(source: str) -> "Layout":
+    def in_source(source: str) -> Layout:
         """The layout in a program's source, which is untrusted. Raises `ScriptError`."""
         try:
             return TypeAdapter(Layout).validate_json(files_in(source)[LAYOUT_FILE])
@@ -82,7 +82,7 @@ class Layout:
         """The name of an averaged tensor's type in `torch`."""
         return (self.parameters.get(name) or self.buffers[name]).partition("[")[0]
 
-    def require_same(self, drafted: "Layout") -> None:
+    def require_same(self, drafted: Layout) -> None:
         """Raise `ScriptError` unless this member's model can take part in the drafted job."""
         own, expected = self._shapes(), drafted._shapes()
         if names := [name for name in own | expected if own.get(name) != expected.get(name)]:

@@ -57,7 +57,7 @@ def rounds(
     keep: Keep = (),
     start: int = 0,
     end_with: EndWith = "last",
-) -> Generator[Round, None, None]:
+) -> Generator[Round]:
     """Yield once for each of the job's rounds, in which the script trains `model` on this member's data.
 
     Before each round, this loads the global state into `model` in place and evaluates it. Afterwards it takes the

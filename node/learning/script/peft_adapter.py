@@ -35,7 +35,7 @@ class Adapter:
         return json.dumps(asdict(self), indent=1)
 
     @staticmethod
-    def in_source(source: str) -> "Adapter | None":
+    def in_source(source: str) -> Adapter | None:
         """The adapter in a program's source, which is untrusted. Raises `ScriptError`."""
         try:
             text = files_in(source).get(ADAPTER_FILE)
@@ -44,7 +44,7 @@ class Adapter:
             raise ScriptError(f"The program's {ADAPTER_FILE} is invalid. Draft the job again.") from error
 
     @staticmethod
-    def of(model: Any, tensors: Mapping[str, Any]) -> "Adapter | None":
+    def of(model: Any, tensors: Mapping[str, Any]) -> Adapter | None:
         """The adapter of the `PeftModel` in a script's model, if there is one. `tensors` are the model's own."""
         if (peft := sys.modules.get("peft")) is None:
             return None
@@ -66,7 +66,7 @@ def _trains_embeddings(model: Any) -> bool:
     """Whether the input embeddings are trained directly, and not through an adapter's wrapper."""
     try:
         layer = model.get_input_embeddings()
-    except (AttributeError, NotImplementedError):
+    except AttributeError, NotImplementedError:
         return False
     return layer is not None and any(value.requires_grad for value in layer.parameters(recurse=False))
 

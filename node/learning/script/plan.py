@@ -43,7 +43,7 @@ class Plan:
         return {PLAN_VARIABLE: str(path)}
 
     @staticmethod
-    def current() -> "Plan | None":
+    def current() -> Plan | None:
         """The plan of this script, if it has one."""
         if PLAN_VARIABLE not in os.environ:
             return None

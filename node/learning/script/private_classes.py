@@ -16,7 +16,7 @@ class ClassWeights:
     def __init__(self, weights: Any) -> None:
         try:
             values = torch.as_tensor(weights, dtype=torch.float64, device="cpu").detach()
-        except (TypeError, ValueError, RuntimeError):
+        except TypeError, ValueError, RuntimeError:
             values = torch.empty(0)
         if values.ndim != 1 or len(values) < 2:
             raise ScriptError(

@@ -6,7 +6,7 @@ import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Final, ParamSpec
+from typing import Any, Final
 
 import safetensors.torch
 import torch
@@ -25,8 +25,6 @@ from node.learning.script.validator import Measurement
 from node.learning.spec.privacy import SCRIPT_STEPS
 from node.learning.spec.privacy_rules import SUMS_NOT_PRIVATE
 from node.learning.training.private import NoisyRound, RoundReport
-
-Arguments = ParamSpec("Arguments")
 
 MODEL_CHANGED: Final = Message.finding(
     "private-model-changed",
@@ -117,7 +115,7 @@ class PrivateLoop:
         self._has_warned_of_clipping = False
 
     @staticmethod
-    def claim(model: nn.Module, examples: int, options: Mapping[str, object]) -> "PrivateLoop | None":
+    def claim(model: nn.Module, examples: int, options: Mapping[str, object]) -> PrivateLoop | None:
         """The loop for a call of `lepton.rounds`, if the script is private. `options` must all be unused."""
         if not _waiting:
             return None
@@ -218,7 +216,7 @@ _waiting: Final[list[PrivateLoop]] = []
 """The result of `private`, until `lepton.rounds` claims it."""
 
 
-def never_failing(measure: Callable[Arguments, Measurement]) -> Callable[Arguments, Measurement]:
+def never_failing[**Arguments](measure: Callable[Arguments, Measurement]) -> Callable[Arguments, Measurement]:
     """Log an error in validation instead of raising it. Others can choose a model that fails on one example."""
 
     def measure_safely(*arguments: Arguments.args, **options: Arguments.kwargs) -> Measurement:

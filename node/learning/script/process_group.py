@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from importlib import import_module
 from itertools import count
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import parse_qsl, urlparse
 
 from torch import distributed, nn
@@ -14,8 +14,6 @@ from torch.nn.parallel import DistributedDataParallel
 
 from node.learning.script.environment import WRAPPED_VARIABLE, ScriptError, in_job
 from node.learning.script.torchrun import NO_GROUP, STORE_VARIABLE, rank_count, rank_variables
-
-T = TypeVar("T")
 
 EXIT_DELAY_S: Final = 0.2
 """gloo's threads need the GIL to free the last collective's tensors, and abort the process if Python has shut down.
@@ -42,7 +40,7 @@ def become_only_rank() -> None:
         meet_without_port()
 
 
-def gather_from_ranks(value: T) -> list[T]:
+def gather_from_ranks[T](value: T) -> list[T]:
     """Each rank's value. All ranks must call this at the same point."""
     values = [value] * rank_count()
     if len(values) > 1:

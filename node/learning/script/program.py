@@ -7,7 +7,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 import safetensors.torch
 import torch
@@ -48,7 +48,6 @@ from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE, S
 from node.learning.training.scores import NoScores, Score
 from node.learning.training.tensor_views import gather_tensors, view_tensors
 
-T = TypeVar("T")
 Config = Mapping[str, Any]
 Launch = tuple[Path, list[str], str, dict[str, str]]
 """A script, its arguments, its data and its environment."""
@@ -434,7 +433,7 @@ def _choose_ranks(config: Config) -> None:
     site.falls_back = config.get(torchrun.SETTING) == torchrun.CALLBACK
 
 
-def _with_fallback(action: Callable[[], T]) -> T:
+def _with_fallback[T](action: Callable[[], T]) -> T:
     try:
         return action()
     except ScriptError as error:

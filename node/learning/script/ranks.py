@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import safetensors
 
@@ -21,8 +21,6 @@ from node.learning.script.environment import ScriptError, log_finding
 from node.learning.script.process import ScriptProcess, metrics_in
 from node.learning.script.shards import parameter_of
 from node.learning.script.torchrun import NO_GROUP, rank_variables
-
-T = TypeVar("T")
 
 GRACE_S: Final = 2.0
 """After one rank's error, the others have this long to report the cause. NCCL would let them wait for minutes."""
@@ -113,7 +111,7 @@ class ScriptRanks:
         self._threads.shutdown()
         self._folder.cleanup()
 
-    def _together(self, calls: Sequence[Callable[[], T]]) -> list[T]:
+    def _together[T](self, calls: Sequence[Callable[[], T]]) -> list[T]:
         """Make one call for each rank. They run concurrently, because ranks wait for each other."""
         futures = [self._threads.submit(call) for call in calls]
         done, _ = wait(futures, return_when=FIRST_EXCEPTION)
@@ -182,7 +180,7 @@ def _tensors_in(file: bytes) -> dict[str, Any]:
     return dict(safetensors.deserialize(file))  # type: ignore[no-untyped-call]
 
 
-def _cause(futures: Sequence["Future[Any]"]) -> BaseException:
+def _cause(futures: Sequence[Future[Any]]) -> BaseException:
     """The error of the rank that failed first. The others only report that they have lost it."""
     errors = {index: error for index, future in enumerate(futures) if future.done() and (error := future.exception())}
     index = min(errors, key=lambda rank: _LOST_PEER.search(str(errors[rank])) is not None)

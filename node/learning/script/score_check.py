@@ -28,7 +28,7 @@ class Scored:
     """See `unsaved_state`."""
 
     @staticmethod
-    def of(reply: Mapping[str, Any], parts: Sequence[bytes]) -> "Scored":
+    def of(reply: Mapping[str, Any], parts: Sequence[bytes]) -> Scored:
         """Read the reply to a request with `describes_state`."""
         return Scored(with_loss(metrics_in(reply)), json.loads(parts[0]))
 

@@ -87,7 +87,7 @@ def _place(value: torch.Tensor) -> int:
     """Identifies a tensor's memory, because an optimizer may train a flat view of the model's parameters."""
     try:
         return value.untyped_storage().data_ptr() or id(value)
-    except (RuntimeError, ValueError):
+    except RuntimeError, ValueError:
         return id(value)
 
 

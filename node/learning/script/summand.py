@@ -20,7 +20,7 @@ class Summand:
     values: Values
 
     @staticmethod
-    def of(name: str, value: Any, expected: Sum | None) -> "Summand":
+    def of(name: str, value: Any, expected: Sum | None) -> Summand:
         """`expected` is the draft's declaration, if it is known."""
         is_array = isinstance(value, torch.Tensor | np.ndarray | np.generic)
         if not is_array and not isinstance(value, int | float | list | tuple):

@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 import torch
@@ -23,13 +23,12 @@ KEPT_CHARACTERS_MAX: Final = 4096
 SAME_MAX: Final = 64
 _DIGEST_PREFIX: Final = "sha256:"
 
-T = TypeVar("T")
 
 _loaded: Final[list[ExportedTotals]] = []
 """The last file of `load_sums`."""
 
 
-def sum(name: str, value: T) -> T:
+def sum[T](name: str, value: T) -> T:
     """Return the sum of `value` over all participants, such as of class counts. Outside a job, return `value`.
 
     After `lepton.load_sums`, return the exported total there instead.
@@ -92,7 +91,7 @@ def load_sums(path: str | os.PathLike[str]) -> dict[str, torch.Tensor]:
     return {one.name: _as_tensor(totals.values[one.name]).reshape(one.shape) for one in totals.sums}
 
 
-def same(name: str, value: T) -> T:
+def same[T](name: str, value: T) -> T:
     """Return `value`, after checking that it equals the one with which the job was drafted, such as a class list.
 
     Call it before `lepton.rounds`. The participants receive the draft's value. Outside a job, nothing is checked.

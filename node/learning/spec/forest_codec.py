@@ -169,6 +169,7 @@ def decode_trees(data: bytes | memoryview, features: Sequence[Feature] | None = 
             per_tree(gain, np.float32, 0),
             per_tree(cover, np.float32),
             right_categories,
+            strict=True,
         )
     )
 

@@ -47,12 +47,12 @@ class Derived:
         """The name of the model's input, such as `count_mean_7d`."""
         return "_".join([self.source, self.summary, *map(str, self.spans)])
 
-    def is_relative_to(self, anchor: "Derived | None") -> bool:
+    def is_relative_to(self, anchor: Derived | None) -> bool:
         """Whether the `Recipe.anchor` is subtracted from this feature."""
         is_level = self.summary in ("last", "recent", "lag", "mean", "min", "max")
         return anchor is not None and anchor != self and anchor.source == self.source and is_level
 
-    def is_scaled_with(self, anchor: "Derived | None") -> bool:
+    def is_scaled_with(self, anchor: Derived | None) -> bool:
         """Whether this feature is divided by the series' scale."""
         corrects_rule = anchor == Derived(self.source, "start", ())
         return corrects_rule and self.summary not in ("step", "start", "scale")

@@ -9,7 +9,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pydantic import ValidationError
 
@@ -34,8 +34,6 @@ SPECS_CACHED_MAX: Final = 32
 _WITH_SOURCE_BYTES_MAX: Final = 4 * SOURCE_BYTES_MAX
 """Limit on a recipe that includes an off-ledger source, which JSON escapes."""
 
-_Section = TypeVar("_Section", bound=StrictModel)
-
 
 class _Terms(Protocol):
     @property
@@ -57,12 +55,12 @@ class JobSpec:
     """The recipe as JSON, which need not be canonical."""
 
     @staticmethod
-    def of(job: _Job) -> "JobSpec":
+    def of(job: _Job) -> JobSpec:
         """The spec of a job or proposal, even an invalid one. Callers share one cached instance."""
         return JobSpec.lenient(job.terms.recipe)
 
     @staticmethod
-    def parse(recipe: bytes) -> "JobSpec":
+    def parse(recipe: bytes) -> JobSpec:
         """Parse a recipe. Raises `LearnerError`, which lists the invalid fields.
 
         The recipe of another algorithm only has to be an unambiguous JSON object. That algorithm validates its fields.
@@ -78,21 +76,21 @@ class JobSpec:
 
     @staticmethod
     @lru_cache(maxsize=SPECS_CACHED_MAX)
-    def lenient(recipe: bytes) -> "JobSpec":
+    def lenient(recipe: bytes) -> JobSpec:
         """Accept any bytes. Only `recipe` raises an error if they are invalid."""
         return JobSpec(recipe)
 
     @staticmethod
-    def from_json(recipe: Any) -> "JobSpec":
+    def from_json(recipe: Any) -> JobSpec:
         """Like `lenient`, for decoded JSON, such as the `recipe` of `lepton job show --json`."""
         return JobSpec.lenient(json.dumps(recipe, sort_keys=True, separators=(",", ":")).encode())
 
     @staticmethod
-    def within(document: bytes) -> "JobSpec":
+    def within(document: bytes) -> JobSpec:
         """Like `lenient`, for an encoded preprocessing, which contains its recipe. Also accepts a recipe itself."""
         try:
             return JobSpec.from_json(JobSpec(document)._fields["recipe"])
-        except (KeyError, RecursionError):
+        except KeyError, RecursionError:
             return JobSpec.lenient(document)
 
     @property
@@ -353,7 +351,7 @@ class JobSpec:
         # This accepts more than the parser of `recipe`, so that no recipe that runs can hide a section.
         try:
             fields = json.loads(self.encoded)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return {}
         return fields if isinstance(fields, dict) else {}
 
@@ -366,10 +364,10 @@ class JobSpec:
         columns = self._fields.get("columns")
         return [column for column in columns if isinstance(column, dict)] if isinstance(columns, list) else []
 
-    def _section(self, model: type[_Section], name: str) -> _Section | None:
+    def _section[Section: StrictModel](self, model: type[Section], name: str) -> Section | None:
         try:
             return model.model_validate_json(json.dumps(self._fields[name]))
-        except (KeyError, ValueError, RecursionError):
+        except KeyError, ValueError, RecursionError:
             return None
 
     def _require_size(self) -> None:

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from node.base.buffers.views import Buffer, blocks_of
 from node.base.documents import read_object
@@ -55,7 +55,6 @@ MODEL_FILE_BYTES_MAX: Final = 4 * PARAMETERS_MAX + HEADER_BYTES_MAX
 
 
 Floats32 = np.ndarray[Any, np.dtype[np.float32]]
-_File = TypeVar("_File", bound=Buffer)
 
 
 def write_model(preprocessing_json: bytes, parameters: Buffer) -> bytes:
@@ -183,7 +182,7 @@ def update_scales(file: Buffer) -> bytes:
         raise LearnerError(f"The model file is corrupt: its `{SCALES_KEY}` are not hexadecimal.") from error
 
 
-def open_start(file: _File, start: Start) -> tuple[Shapes, _File]:
+def open_start[File: Buffer](file: File, start: Start) -> tuple[Shapes, File]:
     """Return a start file's tensor shapes and parameters. Raises `LearnerError` unless it matches `start`."""
     require_start(file, start)
     data_offset, header = _read_header(file)
@@ -196,7 +195,7 @@ def open_start(file: _File, start: Start) -> tuple[Shapes, _File]:
         raise LearnerError(f"The start file has a tensor with more than {DIMENSIONS_MAX} dimensions.")
     if header != _header_entries([Tensor(name, shape) for name, shape in shapes]):
         raise LearnerError("The start file must contain contiguous float32 tensors, sorted by name.")
-    parameters = cast("_File", file[data_offset:])
+    parameters = cast("File", file[data_offset:])
     if len(parameters) != 4 * start.values:
         raise LearnerError(
             f"The start file has {len(parameters) // 4} parameters, but the recipe expects {start.values}."
@@ -204,14 +203,14 @@ def open_start(file: _File, start: Start) -> tuple[Shapes, _File]:
     return shapes, parameters
 
 
-def open_model(file: _File) -> tuple[bytes, _File]:
+def open_model[File: Buffer](file: File) -> tuple[bytes, File]:
     """Return a model file's encoded preprocessing and parameters. Raises `LearnerError` if it is invalid.
 
     This is stricter than safetensors: each tensor must be exactly where `write_model` puts it. The file's offsets then
     need not be trusted, and the parameters are one contiguous slice, which is not a copy if `file` is a view.
     """
     preprocessing_json, _, parameters, _ = _open(file)
-    return preprocessing_json, cast("_File", file[len(file) - len(parameters) :])
+    return preprocessing_json, cast("File", file[len(file) - len(parameters) :])
 
 
 def family_of_model(file: Buffer) -> Family:

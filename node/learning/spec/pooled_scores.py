@@ -44,7 +44,7 @@ class ModelScores(StrictModel):
     examples: dict[_Name, _Count] = Field(max_length=POOLED_METRICS_MAX)
     """By metric, because one may be undefined at some of the members."""
 
-    def with_metrics_of(self, other: "ModelScores") -> Self:
+    def with_metrics_of(self, other: ModelScores) -> Self:
         """These scores, and the same model's further ones."""
         return self.model_copy(update={"means": self.means | other.means, "examples": self.examples | other.examples})
 

@@ -49,7 +49,7 @@ class NoisyRound:
     chunk_rows_max: int = CHUNK_ROWS_MAX
 
     @classmethod
-    def of(cls, recipe: Recipe, training_round: int, steps: int, count: int, *, add_noise: bool) -> "NoisyRound":
+    def of(cls, recipe: Recipe, training_round: int, steps: int, count: int, *, add_noise: bool) -> NoisyRound:
         """`count` is the published number of rows or persons. Raises `LearnerError` beyond the job's rounds."""
         privacy = recipe.privacy
         assert privacy is not None, "the job is private"

@@ -62,5 +62,5 @@ def decode_state(content: bytes) -> dict[str, Any]:
 def _is_json(value: Any) -> bool:
     try:
         return bool(json.loads(json.dumps(value, allow_nan=False)) == value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False

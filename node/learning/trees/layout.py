@@ -32,7 +32,7 @@ class Layout:
     """Whether the feature is a numeric column, which usually fills its bins."""
 
     @staticmethod
-    def of(recipe: Recipe, features: Sequence[Feature] | None = None) -> "Layout":
+    def of(recipe: Recipe, features: Sequence[Feature] | None = None) -> Layout:
         """Return the layout. Without the candidate `features`, an open column may have any number of categories."""
         known = {feature.column: len(feature.categories or ()) for feature in features or ()}
         bins: list[tuple[int, bool]] = []

@@ -39,7 +39,7 @@ def advance_preparation(layout: Layout, state: State, total: Total) -> State:
     require_possible(all(own["rows"].sum() <= state.rows for own in buckets), "a column has more values than rows")
     if not state.training_loss or any(own["is_open"].any() for own in buckets):
         return replace(state, buckets=buckets)
-    found = tuple(map(edges.edges_of, buckets, layout.bins))
+    found = tuple(map(edges.edges_of, buckets, layout.bins, strict=False))
     numeric = [at for at, own in enumerate(buckets) if len(found[at]) or 0 < own["rows"].sum() < state.rows]
     if not numeric and not state.usable:
         raise LearnerError(

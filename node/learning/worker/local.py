@@ -64,14 +64,14 @@ class LocalWorker:
     def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
         return self._worker is not None and self._worker.process.lives and self._loaded == (preprocessing, data)
 
-    async def call(
+    async def call[R: FinalReply](
         self,
         request: AnyRequest,
         parts: Sequence[Buffer],
-        reply_type: type[FinalReply],
+        reply_type: type[R],
         progress: Callable[[str], None],
         data: Path | None = None,
-    ) -> tuple[FinalReply, Body]:
+    ) -> tuple[R, Body]:
         async with self._lock:
             if isinstance(request, StatisticsRequest | StartRequest | messages.SummandRequest):
                 # These have the recipe as it is on the ledger.
@@ -89,14 +89,14 @@ class LocalWorker:
             raise (DeviceError if reply.is_device_error else LearnerError)(reason).with_crash(reply.crash)
         return reply, body
 
-    async def _request_with_fallback(
+    async def _request_with_fallback[R: FinalReply](
         self,
         request: AnyRequest,
         parts: Sequence[Buffer],
-        reply_type: type[FinalReply],
+        reply_type: type[R],
         progress: Callable[[str], None],
         data: Path | None,
-    ) -> tuple[messages.ErrorReply | FinalReply, Body]:
+    ) -> tuple[messages.ErrorReply | R, Body]:
         """If the worker dies while it trains with several ranks, replace it for good with one that trains alone."""
         hardware, has_ranks = self._launch.hardware, False
 
@@ -120,14 +120,14 @@ class LocalWorker:
             return reply.model_copy(update={"notes": (note,)}), body
         return reply, body
 
-    async def _request(
+    async def _request[R: FinalReply](
         self,
         request: AnyRequest,
         parts: Sequence[Buffer],
-        reply_type: type[FinalReply],
+        reply_type: type[R],
         progress: Callable[[str], None],
         data: Path | None,
-    ) -> tuple[messages.ErrorReply | FinalReply, Body]:
+    ) -> tuple[messages.ErrorReply | R, Body]:
         if self._closed:
             raise LearnerError("Cannot run the request: the job's training process was already shut down.")
         worker = await self._start(data)
@@ -181,14 +181,14 @@ class LocalWorker:
             await worker.kill()
 
 
-async def _exchange(
+async def _exchange[R: FinalReply](
     running: ChildProcess,
     request: AnyRequest,
     parts: Sequence[Buffer],
-    reply_type: type[FinalReply],
+    reply_type: type[R],
     progress: Callable[[str], None],
     spool_folder: Path | None,
-) -> tuple[messages.ErrorReply | FinalReply, Body]:
+) -> tuple[messages.ErrorReply | R, Body]:
     """Send a request, forward progress and return the reply. Raises `FrameError`, or one of `GONE` if it died."""
     await running.send(request.model_dump(), parts)
     while True:

@@ -7,7 +7,7 @@ operator is escaped and shortened. `output_checks` decides what may reach other 
 import json
 from collections.abc import Mapping, Sequence
 from functools import cache
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter, ValidationError
 
@@ -397,20 +397,19 @@ class ExportReply(StrictModel):
     parts: tuple[Annotated[int, Field(ge=0, le=FRAME_BYTES_MAX)]]
 
 
-FinalReply = TypeVar(
-    "FinalReply",
-    DevicesReply,
-    ExportReply,
-    StatisticsReply,
-    SummandReply,
-    StartReply,
-    LoadReply,
-    TrainReply,
-    ContributeReply,
-    EvaluateReply,
-    ScoresReply,
-    JsonReply,
-    FinetuneReply,
+type FinalReply = (
+    DevicesReply
+    | ExportReply
+    | StatisticsReply
+    | SummandReply
+    | StartReply
+    | LoadReply
+    | TrainReply
+    | ContributeReply
+    | EvaluateReply
+    | ScoresReply
+    | JsonReply
+    | FinetuneReply
 )
 
 
@@ -427,9 +426,7 @@ def _request_reader() -> TypeAdapter[AnyRequest]:
     return TypeAdapter(Annotated[AnyRequest, Field(discriminator="do")])
 
 
-def read_reply(
-    header: bytes, body_length: int, reply_type: type[FinalReply]
-) -> ProgressReply | ErrorReply | FinalReply:
+def read_reply[R: FinalReply](header: bytes, body_length: int, reply_type: type[R]) -> ProgressReply | ErrorReply | R:
     """Parse a reply header as progress, an error or the final reply type `reply_type`. Raises `FrameError`."""
     if f'"{LAYOUTS}":'.encode() not in header:
         return _validated(header, body_length, reply_type)
@@ -450,7 +447,7 @@ def _with_structure(sent: Any, safe: Any) -> Any:
         case str(), str():
             return fitted(_declared(sent, {finding.name for finding in Message(sent).findings}), safe)
         case list(), tuple():
-            return tuple(map(_with_structure, sent, safe))
+            return tuple(map(_with_structure, sent, safe, strict=False))
         case dict(), dict():
             return {key: _with_structure(sent.get(key), text) for key, text in safe.items()}
     return safe
@@ -469,9 +466,7 @@ def _declared(text: str, codes: set[str]) -> str:
     return Message(*parts, kind=text.kind, name=text.name)
 
 
-def _validated(
-    header: bytes, body_length: int, reply_type: type[FinalReply]
-) -> ProgressReply | ErrorReply | FinalReply:
+def _validated[R: FinalReply](header: bytes, body_length: int, reply_type: type[R]) -> ProgressReply | ErrorReply | R:
     try:
         reply: ProgressReply | ErrorReply | FinalReply = _reader(reply_type).validate_json(header)
     except ValidationError as error:

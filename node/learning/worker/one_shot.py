@@ -5,7 +5,7 @@ import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 from pydantic import ConfigDict, TypeAdapter, ValidationError
@@ -50,8 +50,6 @@ _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(
 """The predictions of a model with a label."""
 _JOB: Final = Digest(bytes(32))
 """A placeholder job id. Each call has its own worker."""
-
-T = TypeVar("T")
 
 
 def build_start_file(learner: ProcessLearner, recipe: bytes, version: StartVersion) -> bytes:
@@ -179,7 +177,7 @@ def export_state_dict(
     return bytes(body)
 
 
-def _run(learner: ProcessLearner, reply: Awaitable[T]) -> T:
+def _run[T](learner: ProcessLearner, reply: Awaitable[T]) -> T:
     async def until_done() -> T:
         try:
             return await reply
@@ -189,7 +187,7 @@ def _run(learner: ProcessLearner, reply: Awaitable[T]) -> T:
     return asyncio.run(until_done())
 
 
-def _validate(adapter: TypeAdapter[T], body: bytes) -> T:
+def _validate[T](adapter: TypeAdapter[T], body: bytes) -> T:
     """Validate a reply body, which is untrusted because the program controls the worker."""
     try:
         return adapter.validate_json(json.dumps(_with_safe_text(read_object(body))))

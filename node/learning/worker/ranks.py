@@ -16,7 +16,7 @@ import tempfile
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import BinaryIO, Final, TypeVar, cast
+from typing import BinaryIO, Final, cast
 
 import psutil
 import torch
@@ -30,8 +30,6 @@ from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.training.parallel import TIMEOUT_S, Rank, abandon, deadline, leave, why_one_process
 from node.learning.worker.messages import LoadRequest, Request, ranks_failure
-
-T = TypeVar("T")
 
 FAILURES_MAX: Final = 2
 """After this many failures in a row, the worker stops starting ranks."""
@@ -98,7 +96,7 @@ class Ranks:
             self._stop()
             self._record_failure(reason)
 
-    def train(self, request: Request, parts: Sequence[bytes], train: Callable[[Rank | None], T]) -> T:
+    def train[T](self, request: Request, parts: Sequence[bytes], train: Callable[[Rank | None], T]) -> T:
         """Call `train` as rank 0 while the others serve the same request, or with None to train alone."""
         if not self._processes:
             return train(None)
@@ -163,7 +161,7 @@ def use_own_gpu(rank: Rank) -> None:
 
 
 @contextmanager
-def _watching(processes: Sequence["subprocess.Popen[bytes]"]) -> Iterator[None]:
+def _watching(processes: Sequence[subprocess.Popen[bytes]]) -> Iterator[None]:
     """End this process if a rank exits and the block does not finish soon afterwards."""
     finished = threading.Event()
 
@@ -180,7 +178,7 @@ def _watching(processes: Sequence["subprocess.Popen[bytes]"]) -> Iterator[None]:
         finished.set()
 
 
-def _wait_until_loaded(process: "subprocess.Popen[bytes]") -> str | None:
+def _wait_until_loaded(process: subprocess.Popen[bytes]) -> str | None:
     """Return a rank's error, or None. Loading may take any time, as long as the rank computes."""
     worked_s = None
     while not select.select([cast("BinaryIO", process.stdout)], [], [], TIMEOUT_S)[0]:
@@ -190,7 +188,7 @@ def _wait_until_loaded(process: "subprocess.Popen[bytes]") -> str | None:
     return _read_failure(process)
 
 
-def _worked_s(process: "subprocess.Popen[bytes]") -> float:
+def _worked_s(process: subprocess.Popen[bytes]) -> float:
     worked_s = 0.0
     with suppress(psutil.Error):
         rank = psutil.Process(process.pid)
@@ -199,7 +197,7 @@ def _worked_s(process: "subprocess.Popen[bytes]") -> float:
     return worked_s
 
 
-def _reported_error(process: "subprocess.Popen[bytes]") -> str | None:
+def _reported_error(process: subprocess.Popen[bytes]) -> str | None:
     """The error that a rank reported before it exited, unless its pipe is closed already."""
     with suppress(OSError, ValueError):
         # Its data loader's workers may hold the pipe open.
@@ -208,7 +206,7 @@ def _reported_error(process: "subprocess.Popen[bytes]") -> str | None:
     return None
 
 
-def _read_failure(process: "subprocess.Popen[bytes]", if_silent: str | None = "a rank exited") -> str | None:
+def _read_failure(process: subprocess.Popen[bytes], if_silent: str | None = "a rank exited") -> str | None:
     """Read a rank's next reply, and return its error, or None if it succeeded."""
     with suppress(FrameError):
         if (reply := read_request(cast("BinaryIO", process.stdout))) is not None:

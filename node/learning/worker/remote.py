@@ -125,14 +125,14 @@ class RemoteWorker:
     def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
         return self._loaded == (preprocessing, data)
 
-    async def call(
+    async def call[R: FinalReply](
         self,
         request: AnyRequest,
         parts: Sequence[Buffer],
-        reply_type: type[FinalReply],
+        reply_type: type[R],
         progress: Callable[[str], None],
         data: Path | None = None,
-    ) -> tuple[FinalReply, Body]:
+    ) -> tuple[R, Body]:
         call = _Call(request, parts, reply_type, progress, data, asyncio.Event())
         # The exchange outlives a cancelled caller. Breaking off a frame would cost the host, and the data with it.
         task = asyncio.create_task(self._run(call))

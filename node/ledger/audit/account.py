@@ -57,7 +57,7 @@ class Row:
     rule_line: int = 0
     words: str = ""
     """The message, reason or title that the transaction carries."""
-    used: tuple["TrainingUse", ...] = ()
+    used: tuple[TrainingUse, ...] = ()
     """The data sets in an approval of a job."""
     terms: access.GrantTerms | None = None
     """Those of `access.grant-terms` and `access.grant-agreed`."""

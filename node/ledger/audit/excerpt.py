@@ -7,7 +7,6 @@ so this also works on a ledger that was pruned or began with a snapshot.
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TypeVar
 
 from node.base import crypto
 from node.base.ports import ChainReader, StateReader, Verifier
@@ -18,8 +17,6 @@ from node.ledger.errors import Untrusted
 from node.ledger.light_client import Trusted, TrustPath, build_path, verify_path
 from node.ledger.state import Readable
 from node.ledger.tree import key_hash, prove_key, verify_key
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +52,7 @@ def prove_query(state: StateReader, chain: ChainReader, query: Callable[[Readabl
     return Excerpt(path, tuple(ProvenEntry(key, reads.values[key], prove_key(state, key)) for key in keys))
 
 
-def verify_query(
+def verify_query[T](
     genesis: Genesis, excerpt: Excerpt, query: Callable[[Readable], T], verify: Verifier = crypto.verify
 ) -> tuple[Trusted, T]:
     """Run `query` on an excerpt. Returns the header that the result is valid for, and the result.

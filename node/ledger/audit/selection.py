@@ -78,7 +78,7 @@ class Concern:
                 self._ids.add(payload.study)
         return True
 
-    def _is_about(self, transaction: Transaction, receipt: Receipt, named: "_Named") -> bool:
+    def _is_about(self, transaction: Transaction, receipt: Receipt, named: _Named) -> bool:
         body = transaction.body
         # Before its protocol version, a contract is unknown, and releases without it must select the same.
         if body.contract not in AUDITED or receipt.code == "unknown-contract":

@@ -22,7 +22,6 @@ bad-reason.
 import enum
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from node.base.codec import decode, encode, versioned
 from node.base.types import Digest, OrgId, data_owner
@@ -326,10 +325,7 @@ def _scope_conditions(context: Context, terms: Terms, scope: Scope) -> list[tupl
     ]
 
 
-_Entry = TypeVar("_Entry", str, int)
-
-
-def _is_sorted_set(entries: Sequence[_Entry], count_min: int, count_max: int) -> bool:
+def _is_sorted_set[Entry: (str, int)](entries: Sequence[Entry], count_min: int, count_max: int) -> bool:
     """Whether the entries are sorted and unique, and their count is within the bounds."""
     return count_min <= len(entries) <= count_max and list(entries) == sorted(set(entries))
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import islice
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from node.base.codec import decode, encode
 from node.base.ports import Verifier, Writes
@@ -20,8 +20,6 @@ from node.base.types import Digest, Event, Height, MemberSet, OrgId, Parameters
 from node.ledger import protocol
 from node.ledger.errors import Unacceptable
 from node.ledger.state import Readable, Writable
-
-T = TypeVar("T")
 
 BLOCK_STEPS_MAX = 1_000_000
 """Steps that organisations' own contracts may use in one block, which take about a tenth of a second."""
@@ -64,9 +62,9 @@ class Method:
 
     payload: Any
     """The type as which the transaction's payload is decoded: a frozen dataclass, or a union of them."""
-    run: Callable[["Context", Any], None]
+    run: Callable[[Context, Any], None]
     """Raises `Rejected` to refuse. Any other exception is a bug, and refuses the transaction as `contract-failed`."""
-    companions: Callable[["View", Any], frozenset[OrgId]] | None = None
+    companions: Callable[[View, Any], frozenset[OrgId]] | None = None
     """Members expected to submit the same call soon, from the contract's state and a payload; None if it must not wait.
 
     A proposer waits a moment for all of them, so that they share one block. Validity must never depend on this.
@@ -81,11 +79,11 @@ class Call(NamedTuple):
     org: str
     method: str
     payload: Any
-    contract: "Contract | None" = None
+    contract: Contract | None = None
     """None: the contract whose example it is."""
 
 
-Examples = Generator[Call, Digest, None]
+Examples = Generator[Call, Digest]
 
 
 def _no_examples() -> Examples:
@@ -139,7 +137,7 @@ class View:
         """The value at `key`."""
         return self._source.get((self._prefix + key).encode())
 
-    def load(self, kind: type[T], key: str) -> T | None:
+    def load[T](self, kind: type[T], key: str) -> T | None:
         """The value at `key`, decoded as `kind`. Raises `DecodeError` if a value of another kind was stored."""
         if (encoded := self.get(key)) is None:
             return None
@@ -173,7 +171,7 @@ class View:
         """The protocol version in force. A changed rule applies only from the version that introduced it."""
         return protocol.in_force(self._source)
 
-    def other(self, contract: str) -> "View":
+    def other(self, contract: str) -> View:
         """Another contract's entries, read-only."""
         return View(self._source, contract)
 
@@ -315,7 +313,7 @@ class Context(WritableView):
         page = f"listed/{name}/{(1 << 63) - self.height:019}/{self.transaction.hex()[0]}"
         self.put(page, (self.get(page) or b"") + f"{entry}\n".encode())
 
-    def acting_on(self, contract: str) -> "Context":
+    def acting_on(self, contract: str) -> Context:
         """The same transaction with write access to another contract's entries. Only for consequences that the chain's
         own rules require, such as a suspension after a proven fault."""
         other = Context(self._target, contract, self.frame, org=self.org, transaction=self.transaction)

@@ -243,7 +243,7 @@ class _SasLayout:
     """Where the header has the number of pages."""
 
     @classmethod
-    def of(cls, file: BinaryIO) -> "_SasLayout":
+    def of(cls, file: BinaryIO) -> _SasLayout:
         file.seek(0)
         header = file.read(256)
         order, word = "<" if header[37] else ">", "Q" if header[32] == 0x33 else "I"

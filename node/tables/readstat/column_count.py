@@ -19,7 +19,7 @@ def columns_min(source: TableSource) -> int:
     with source.open() as file, reporting_limits(source.name):
         try:
             return _count(source.kind, file)
-        except (ValueError, IndexError, struct.error):
+        except ValueError, IndexError, struct.error:
             # pyreadstat reports the damage.
             return 0
 

@@ -128,7 +128,7 @@ class StatisticalFile:
             part = names[start : start + step] if step < len(names) else None
             options = {"row_offset": chunk.offset, "row_limit": chunk.rows, "usecols": part}
             values = self._call(chunk.file, encoding=_BYTES, **options)[0].values()
-            columns += map(self._array, self.variables[start : start + step], values)
+            columns += map(self._array, self.variables[start : start + step], values, strict=False)
         if len(columns) != len(names) or any(len(column) != chunk.rows for column in columns):
             raise ValueError("some rows are incomplete")
         return columns

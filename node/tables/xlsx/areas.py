@@ -37,7 +37,7 @@ class Area:
     def has(self, row: int, column: int) -> bool:
         return self.first <= row <= self.last and self.column <= column <= self.last_column
 
-    def within(self, outer: "Area") -> "Area":
+    def within(self, outer: Area) -> Area:
         """The same cells, counted from the first cell of `outer`."""
         rows = outer.first - 1
         return Area(self.column - outer.column, self.last_column - outer.column, self.first - rows, self.last - rows)

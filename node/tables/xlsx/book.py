@@ -143,7 +143,7 @@ class Book:
                     return StoredFloat(number) if number % 1 else str(number)
                 try:
                     return _time_text(from_excel(number, self.epoch, timedelta=is_duration))
-                except (OverflowError, ValueError):
+                except OverflowError, ValueError:
                     return "#VALUE!"
             case "s":
                 return self.strings[int(value)]

@@ -42,11 +42,11 @@ class Marks:
     """For each row that has a total of its column and no data, that column."""
     captions: dict[int, int] = field(default_factory=dict)
     """For each of those rows that has a typed text, its column."""
-    summaries: "array[int]" = field(default_factory=lambda: array("q"))
+    summaries: array[int] = field(default_factory=lambda: array("q"))
     """The positions of the formulas over other rows of their columns. A patient's row may have one too."""
-    without_result: "array[int]" = field(default_factory=lambda: array("q"))
+    without_result: array[int] = field(default_factory=lambda: array("q"))
     """The positions of the formulas with no saved result."""
-    zero_results: "array[int]" = field(default_factory=lambda: array("q"))
+    zero_results: array[int] = field(default_factory=lambda: array("q"))
     """Those of the formulas with the result 0, which programs that cannot calculate write for all."""
     table_links: list[str] = field(default_factory=list)
     """The relationship ids of the sheet's tables."""

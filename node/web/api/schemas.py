@@ -1,11 +1,10 @@
 """The OpenAPI document, which describes the requests and replies."""
 
 from functools import cache
-from typing import Any, Final, NotRequired
+from typing import Any, Final, NotRequired, TypedDict
 
 from pydantic import TypeAdapter
 from pydantic.json_schema import JsonSchemaMode
-from typing import TypedDict
 
 from node.api.http import shapes
 from node.api.http.documents import arguments_of, reply_of

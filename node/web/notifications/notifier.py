@@ -112,7 +112,7 @@ class Notifier(Capability):
         """The page's address, which grants no access."""
         try:
             login = login_of(self._folder)
-        except (SettingsError, OSError):
+        except SettingsError, OSError:
             return "For details, run: lepton status"
         return f"{login.url or login.address}{page}"
 

@@ -53,7 +53,7 @@ async def start_job(network, file, data, **terms):
         await member.programs.allow(proposed.id)
         await member.jobs.approve(proposed.id, shutil.copy(data, cluster.folder(org) / "data"), accept=ACCEPT_UNMASKED)
 
-    await asyncio.gather(*map(approve, ORGS, members))
+    await asyncio.gather(*map(approve, ORGS, members, strict=True))
     return proposed.id
 
 

@@ -30,7 +30,7 @@ async def broken(record: EngineRecord, events: list[Event], again) -> int:
     for image, facts in crash_points(Journal(events), random.Random(1), POINTS, EngineFacts(), at_syncs=0.15):
         try:
             await record.check(image, facts, again, wholly=False)
-        except (AssertionError, StoreError, LedgerError):
+        except AssertionError, StoreError, LedgerError:
             found += 1
     return found
 

@@ -73,7 +73,7 @@ async def test_a_store_that_forgot_to_sync_would_be_found_out(recorded: Path) ->
             write_image(disk.crash(chance), life_folder, again)
             try:
                 await check_reopened(again, life.chain, event.fact, wholly=False)
-            except (AssertionError, StoreError):
+            except AssertionError, StoreError:
                 lost += 1
 
     assert lost > 10

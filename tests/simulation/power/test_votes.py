@@ -40,7 +40,7 @@ async def test_a_log_that_forgot_to_sync_would_be_found_out(recorded: Path) -> N
             try:
                 height = await check_reopened(again, life.ledger.chain, facts.promise, wholly=False)
                 await check_votes(again, life, facts, height)
-            except (AssertionError, StoreError):
+            except AssertionError, StoreError:
                 lost += 1
 
     assert lost > 5

@@ -74,15 +74,15 @@ class Member:
     faults: list[PeerFault] = field(default_factory=list)
     is_honest = True
 
-    def boots(self, network: "Network") -> SeededEntropy:
+    def boots(self, network: Network) -> SeededEntropy:
         """Called before a new `Chain` reads the log. Returns its source of nonces."""
         return SeededEntropy(network.rng.random())
 
-    def sends(self, network: "Network", send: Send) -> list[bytes]:
+    def sends(self, network: Network, send: Send) -> list[bytes]:
         """The messages that leave in place of this one."""
         return [send.message]
 
-    def performs(self, network: "Network", effect: Effect[State]) -> None:
+    def performs(self, network: Network, effect: Effect[State]) -> None:
         """Called before each effect."""
 
 

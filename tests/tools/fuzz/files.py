@@ -85,7 +85,7 @@ def genesis(folder: Path) -> Built:
         try:
             found: Genesis = read_genesis(path)
             verify_genesis(found)
-        except (FileError, InvalidGenesis):
+        except FileError, InvalidGenesis:
             return False
         return True
 
@@ -163,7 +163,7 @@ def audit(folder: Path) -> Built:
         try:
             found = decode(Audit, data)
             verify_audit(chain.founding.genesis, found, verify_hash)
-        except (DecodeError, Untrusted):
+        except DecodeError, Untrusted:
             return False
         readable_audit(found)
         return True

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from node.base.types import Digest
 from tests.tools.power.disk import Disk, write_image
@@ -41,10 +41,7 @@ class Taken(Protocol):
         ...
 
 
-F = TypeVar("F", bound=Taken)
-
-
-def crash_points(
+def crash_points[F: Taken](
     journal: Journal, rng: random.Random, points: int, facts: F, at_syncs: float = 1.0
 ) -> Iterator[tuple[dict[str, bytes], F]]:
     """Disks, and in `facts` what the program was told by then: before and after syncs, and so many drawn between them.

@@ -23,7 +23,7 @@ class Terms:
     """`waiting`, `granted` (for an agreement: signed), `refused` or `ended`."""
     is_signed_by_owner: bool = False
     """For an agreement. Drafting is signing."""
-    agreement: "Terms | None" = None
+    agreement: Terms | None = None
     ruled: set | None = None
     """The versions that a rule has allowed; None unless a rule gave the grant."""
     was_granted: bool = False

@@ -128,7 +128,7 @@ class Disk:
         self._undo = []
         return lost
 
-    def restore_votes(self, backup: "Disk") -> None:
+    def restore_votes(self, backup: Disk) -> None:
         """An older vote log is put in the place of this one."""
         self._silence, self._signed, self.votes = backup._silence, backup._signed, list(backup.votes)
 

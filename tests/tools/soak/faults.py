@@ -134,5 +134,5 @@ class Faults:
     async def _height(self, org: OrgId) -> int:
         try:
             return int((await self.cluster.statuses([org]))[org]["height"])
-        except (ClusterError, OperatorError):
+        except ClusterError, OperatorError:
             return 0

@@ -55,7 +55,7 @@ class Wires:
         self._carrying: dict[asyncio.Task[None], _Carried] = {}
         self._well = True
 
-    async def __aenter__(self) -> "Wires":
+    async def __aenter__(self) -> Wires:
         for org in self._orgs:
             self._servers[org] = await asyncio.start_server(self._accepting(org), "127.0.0.1", 0, backlog=BACKLOG)
         return self
@@ -159,7 +159,7 @@ class Wires:
                 for pump in pumps:
                     pump.cancel()
                 await asyncio.gather(*pumps, return_exceptions=True)
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             # The daemon is down, or the wire was reset: either way the connection ends here.
             return
         finally:

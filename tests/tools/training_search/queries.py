@@ -52,7 +52,7 @@ class QueryWorld(TrainingWorld):
         super().__init__(folder, scenario.count, protocol=4)
         self._recipe = json.dumps({"algorithm": NAME, "count": COUNT, "veto": scenario.veto}).encode()
 
-    async def __aenter__(self) -> "QueryWorld":
+    async def __aenter__(self) -> QueryWorld:
         for member in self.members.values():
             member.start()
         analyst, owners = self.orgs[0], tuple(self.orgs)

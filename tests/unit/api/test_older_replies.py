@@ -1,8 +1,6 @@
 """The keys that an older server's reply lacks."""
 
-from typing import Literal, NotRequired
-
-from typing import TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from node.api.remote.older_replies import completed
 

@@ -60,7 +60,7 @@ async def test_a_class_is_predicted_from_its_threshold_on(tmp_path, model, task,
     assert decided.answers == plain.answers
     assert decided.meanings[f"{label}_predicted"].startswith(f"{positive} if its probability is at least {value}")
     if task == "two_classes":
-        assert decided.columns["verdict_probability"] == list(map(dict.get, plain.answers, predicted))
+        assert decided.columns["verdict_probability"] == list(map(dict.get, plain.answers, predicted, strict=True))
 
 
 def test_the_command_writes_the_column(tmp_path):

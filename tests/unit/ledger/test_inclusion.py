@@ -186,7 +186,7 @@ def test_every_field_of_a_proof_is_bound(story: Story, at: int) -> None:
         try:
             # What cannot be written in the byte form cannot be handed over, either.
             hostile = decode(cast("type[Proof]", Proof), encode(changed, Proof))
-        except (DecodeError, ValueError, TypeError, AttributeError):
+        except DecodeError, ValueError, TypeError, AttributeError:
             continue
         try:
             verify_proof(story.founding.genesis, hostile, verify_hash)

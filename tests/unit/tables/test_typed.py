@@ -23,7 +23,7 @@ print(days[0], wrong.to_pylist())
 def test_days_are_read_without_a_time_zone_database() -> None:
     try:
         subprocess.run([*WITHOUT_ZONES, "-", "true"], check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("this machine lets nobody mount, or has no time zones")
 
     done = subprocess.run([*WITHOUT_ZONES, "-", sys.executable, "-c", DAYS], capture_output=True, text=True, check=True)

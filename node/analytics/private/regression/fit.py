@@ -116,7 +116,7 @@ class Norms:
     """For w |z|², times the row's variance relative to the average."""
 
     @staticmethod
-    def choose(model: Model, units: float, event_rate: float) -> "Norms":
+    def choose(model: Model, units: float, event_rate: float) -> Norms:
         """`event_rate` is ignored for a number."""
         size = model.size
         variance = event_rate * (1 - event_rate) if model.is_event else _NUMBER_VARIANCE

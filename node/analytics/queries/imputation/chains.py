@@ -102,7 +102,7 @@ class Chains:
     def _observed(self, target: Variable, frame: Frame) -> Iterator[tuple[Array, Array]]:
         return self._site(frame).observed(target)
 
-    def _site(self, frame: Frame) -> "_SiteValues":
+    def _site(self, frame: Frame) -> _SiteValues:
         """A local run passes the frames of several sites. They have no secret then, but still need different draws."""
         seed = hashlib.sha256(frame.secret + frame.codes[SITE][:1].astype("<i2").tobytes()).digest()
         if seed not in self._sites:

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -16,8 +16,6 @@ from node.analytics.spec.regression import Regression, term_label
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Steps, Sum, Totals
 from node.base.messages import Message
-
-T = TypeVar("T")
 
 REALS_MAX: Final = 100_000
 """In one round of all the smaller fits."""
@@ -86,7 +84,7 @@ def wald(fitted: Fitted, columns: NDArray[np.bool_]) -> float | None:
     return None if statistic is None else finite(statistic)
 
 
-def _together(procedures: Sequence[Steps[T]]) -> Steps[list[T]]:
+def _together[T](procedures: Sequence[Steps[T]]) -> Steps[list[T]]:
     """Run procedures that sum no counts side by side, with one round for the next sum of each."""
     results: dict[int, T] = {}
     answers: dict[int, Totals | None] = dict.fromkeys(range(len(procedures)))

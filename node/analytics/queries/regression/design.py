@@ -106,7 +106,7 @@ class Design:
         # Equal rows must be on the same side of a quantile, but `@` may round them differently.
         return np.concatenate([[], *(multiply(estimates[None], matrix)[0] for matrix in matrices)])
 
-    def with_levels(self, labels: Mapping[str, Sequence[str]]) -> "Design":
+    def with_levels(self, labels: Mapping[str, Sequence[str]]) -> Design:
         """The unscaled design with only these levels of each factor, which are named as in `describe`."""
         present: dict[str, list[int]] = {}
         for variable, levels in self.levels.items():

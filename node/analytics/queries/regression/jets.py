@@ -24,7 +24,7 @@ class Jet:
     """Has two more."""
 
     @staticmethod
-    def constant(value: Array, parameters: int) -> "Jet":
+    def constant(value: Array, parameters: int) -> Jet:
         return Jet(value, np.zeros((*value.shape, parameters)), np.zeros((*value.shape, parameters, parameters)))
 
     @staticmethod
@@ -33,7 +33,7 @@ class Jet:
         return values * (1 + parameters + triangle_size(parameters))
 
     @staticmethod
-    def unpack(totals: Array, parameters: int) -> "Jet":
+    def unpack(totals: Array, parameters: int) -> Jet:
         """The inverse of `pack`, with a flat value."""
         table = totals.reshape(-1, Jet.packed_size(1, parameters))
         value, first, triangle = np.split(table, [1, 1 + parameters], axis=1)
@@ -44,43 +44,43 @@ class Jet:
         rows, columns = np.triu_indices(self.first.shape[-1])
         return np.concatenate([self.value[..., None], self.first, self.second[..., rows, columns]], axis=-1).ravel()
 
-    def __getitem__(self, index: Any) -> "Jet":
+    def __getitem__(self, index: Any) -> Jet:
         return Jet(np.asarray(self.value[index]), self.first[index], self.second[index])
 
-    def __add__(self, other: "Jet") -> "Jet":
+    def __add__(self, other: Jet) -> Jet:
         return Jet(self.value + other.value, self.first + other.first, self.second + other.second)
 
-    def __mul__(self, other: "Jet") -> "Jet":
+    def __mul__(self, other: Jet) -> Jet:
         left = self.value[..., None]
         right = other.value[..., None]
         cross = self.first[..., :, None] * other.first[..., None, :]
         second = left[..., None] * other.second + right[..., None] * self.second + (cross + cross.swapaxes(-1, -2))
         return Jet(self.value * other.value, left * other.first + right * self.first, second)
 
-    def __matmul__(self, other: "Jet") -> "Jet":
+    def __matmul__(self, other: Jet) -> Jet:
         product = self[:, 0, None] * other[None, 0]
         for at in range(1, len(other.value)):
             product += self[:, at, None] * other[None, at]
         return product
 
-    def scaled(self, factor: float) -> "Jet":
+    def scaled(self, factor: float) -> Jet:
         return Jet(self.value * factor, self.first * factor, self.second * factor)
 
-    def transposed(self) -> "Jet":
+    def transposed(self) -> Jet:
         return Jet(self.value.T, self.first.swapaxes(0, 1), self.second.swapaxes(0, 1))
 
-    def log(self) -> "Jet":
+    def log(self) -> Jet:
         """Of a scalar. It is NaN unless that is positive."""
         value = log(float(self.value)) if 0 < self.value < np.inf else np.nan
         inverse = 1 / self.value
         return self._composed(np.asarray(value), inverse, -inverse * inverse)
 
-    def reciprocal(self) -> "Jet":
+    def reciprocal(self) -> Jet:
         """Of a scalar."""
         inverse = 1 / self.value
         return self._composed(inverse, -inverse * inverse, 2 * inverse * inverse * inverse)
 
-    def _composed(self, value: Array, slope: Array, curvature: Array) -> "Jet":
+    def _composed(self, value: Array, slope: Array, curvature: Array) -> Jet:
         """The chain rule, for a function with this value and these derivatives."""
         second = slope * self.second + curvature * np.multiply.outer(self.first, self.first)
         return Jet(np.asarray(value), slope * self.first, second)

@@ -2,7 +2,7 @@
 
 from abc import abstractmethod
 from dataclasses import replace
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import numpy as np
 
@@ -11,14 +11,12 @@ from node.analytics.queries.regression.algebra import Array, apply, from_triangl
 from node.analytics.queries.regression.objective import Fit, NullSums, Objective, PointSums
 from node.analytics.sums.frame import Frame
 
-T = TypeVar("T")
-
 _SHIFTS: Final = (0.0, *(2.0**power for power in range(-20, 80)))
 _STEP_MAX: Final = 1.0
 _FRAMES_MAX: Final = 64
 
 
-class Likelihood(Objective, Generic[T]):
+class Likelihood[T](Objective):
     """A deviance for `newton.minimize`. It may be nonconvex. Its last `scales` parameters are like logarithms."""
 
     starts_at_null = False

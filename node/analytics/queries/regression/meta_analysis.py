@@ -2,7 +2,7 @@
 
 import math
 from dataclasses import replace
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -19,8 +19,6 @@ from node.analytics.spec.regression import Regression
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Steps, Sum, Totals, flags
 from node.base.messages import Message
-
-T = TypeVar("T")
 
 _STATES: Final = ("no-rows", None, "not-estimable", "infinite", "too-few-rows")
 """Why a site has no estimate of a coefficient. A site without rows sends zeros, which stand for the first."""
@@ -39,7 +37,7 @@ class _Estimates(NamedTuple):
     errors: Array
 
     @staticmethod
-    def absent(state: int, size: int) -> "_Estimates":
+    def absent(state: int, size: int) -> _Estimates:
         return _Estimates(np.full(size, state), np.zeros(size), np.zeros(size))
 
 
@@ -150,7 +148,7 @@ class MetaAnalysis:
         return variance_factor(self._query, sampling, dispersion)
 
 
-def _run_at_site(steps: Steps[T], frame: Frame) -> T:
+def _run_at_site[T](steps: Steps[T], frame: Frame) -> T:
     """Run steps that sum no counts, with one site's sums as the totals."""
     try:
         step = next(steps)

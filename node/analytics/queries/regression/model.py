@@ -48,7 +48,7 @@ class ModelProcedure(Procedure):
         self,
         analysis: Analysis,
         query: Regression,
-        logistic: Callable[[Analysis], "ModelProcedure"],
+        logistic: Callable[[Analysis], ModelProcedure],
         outcome_cells: OutcomeCells | None = None,
     ) -> None:
         """`logistic` makes the procedure of the model of the treatment. A guarded study needs `outcome_cells`."""

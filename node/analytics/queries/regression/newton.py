@@ -166,7 +166,7 @@ class _Search:
         self._refusals = 0
         self.is_diverging = False
 
-    def trial(self) -> "_Trial":
+    def trial(self) -> _Trial:
         objective = self._objective
         with_meat = objective.is_robust and (objective.is_linear or self._decrements[-1] < _NEARLY_CONVERGED)
         return _Trial(objective, self._start, self._point, self.step, with_meat, self._is_guarded)

@@ -44,7 +44,7 @@ class NullSums:
         return np.concatenate([[self.loss, self.constant], self.score, self.predictor, to_triangle(self.information)])
 
     @staticmethod
-    def unpack(totals: Array, parameters: int) -> "NullSums":
+    def unpack(totals: Array, parameters: int) -> NullSums:
         """The inverse of `pack`."""
         ends = np.cumsum([2, parameters, parameters])
         (loss, constant), score, predictor, information = np.split(totals, ends)
@@ -78,7 +78,7 @@ class PointSums:
         return np.concatenate([[self.loss], self.score, to_triangle(self.information), meat, self.further])
 
     @staticmethod
-    def unpack(totals: Array, parameters: int, further_size: int = 0) -> "PointSums":
+    def unpack(totals: Array, parameters: int, further_size: int = 0) -> PointSums:
         """The inverse of `pack`."""
         totals, further = np.split(totals, [len(totals) - further_size])
         ends = np.cumsum([1, parameters, triangle_size(parameters)])
@@ -127,11 +127,11 @@ class Objective(ABC):
         """The loss and its derivatives, from the sites' total. All members compute it, so it must not use BLAS."""
         return sums
 
-    def pearson_chi_square(self, fit: "Fit") -> Steps[float]:
+    def pearson_chi_square(self, fit: Fit) -> Steps[float]:
         """The sum of the squared Pearson residuals at a fit's estimates. Only a model with a dispersion needs it."""
         raise NotImplementedError
 
-    def likelihood_ratio(self, increase: float, fit: "Fit", dispersion: float) -> float:
+    def likelihood_ratio(self, increase: float, fit: Fit, dispersion: float) -> float:
         """The chi-square statistic of a term without which the fit's loss is larger by `increase`."""
         return increase / dispersion
 

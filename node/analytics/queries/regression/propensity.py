@@ -53,7 +53,7 @@ class _ArmSums:
         return len(_ARMS) * (_ARM_SCALARS + 2 * covariates)
 
     @staticmethod
-    def unpack(totals: Array) -> "_ArmSums":
+    def unpack(totals: Array) -> _ArmSums:
         scalars, covariates = np.hsplit(totals.reshape(len(_ARMS), -1), [_ARM_SCALARS])
         rows, weights, squared_weights = scalars.T
         values, weighted_values = np.hsplit(covariates, 2)

@@ -115,7 +115,13 @@ def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, re
     survival = survival[:end]
     monotone = np.clip((np.minimum.accumulate(survival) + np.maximum.accumulate(survival[::-1])[::-1]) / 2, 0, 1)
     steps = tuple(
-        map(_step, monotone.tolist(), np.maximum.accumulate(np.maximum(greenwood, 0)).tolist(), errors.tolist())
+        map(
+            _step,
+            monotone.tolist(),
+            np.maximum.accumulate(np.maximum(greenwood, 0)).tolist(),
+            errors.tolist(),
+            strict=False,
+        )
     )
     # Those censored at the grid's end include all later ones, which are in no gap.
     inner = np.append(0.0, censored[:-1])[:end]

@@ -24,7 +24,7 @@ class ufunc:
     def __init__(self, function: Callable[..., SupportsFloat]) -> None:
         self._function = function
 
-    def __call__(self, *operands: Any) -> "Scalar":
+    def __call__(self, *operands: Any) -> Scalar:
         scalars = [asarray(operand) for operand in operands]
         if any(scalar.ndim for scalar in scalars):
             return empty(0)
@@ -110,7 +110,7 @@ class Scalar:
     def ndim(self) -> int:
         return len(self.shape)
 
-    def astype(self, _type: type) -> "Scalar":
+    def astype(self, _type: type) -> Scalar:
         return self
 
     def __float__(self) -> float:

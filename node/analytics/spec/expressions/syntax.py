@@ -47,7 +47,7 @@ class Node:
 
     kind: Literal["number", "text", "constant", "column", "operator", "call"]
     name: str
-    operands: tuple["Node", ...] = ()
+    operands: tuple[Node, ...] = ()
     keywords: tuple[str, ...] = ()
     """The name of each argument of a call, or an empty string."""
     depth: int = 0
@@ -81,7 +81,7 @@ class Node:
         """Whether it has a call to one of these functions at any depth."""
         return self.is_call(*names) or any(operand.calls(*names) for operand in self.operands)
 
-    def contains(self, part: "Node") -> bool:
+    def contains(self, part: Node) -> bool:
         """Whether it is `part`, or has it at any depth."""
         return self == part or any(operand.contains(part) for operand in self.operands)
 

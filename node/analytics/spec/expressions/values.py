@@ -48,7 +48,7 @@ class Value:
             return ("FALSE", "TRUE")
         return self.levels or tuple(f"{code:.0f}" for code in self.codes or ())
 
-    def as_text(self) -> "Value":
+    def as_text(self) -> Value:
         """The value with its `categories` as levels."""
         if self.kind == "text":
             return self

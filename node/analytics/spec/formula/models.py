@@ -1,7 +1,7 @@
 """Turns a formula and its options into a query."""
 
 from collections.abc import Mapping
-from typing import TypeVar, cast, get_args
+from typing import cast, get_args
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.bases import spline_knots
@@ -17,8 +17,6 @@ from node.analytics.spec.ordinal import Ordinal
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Glm, Regression, Ties, Variable
 from node.base.messages import Message
-
-_Model = TypeVar("_Model", bound=Regression)
 
 
 def glm_query(
@@ -128,7 +126,7 @@ def ordinal_query(formula: str, plan: Plan, *, references: Mapping[str, str] | N
     return query
 
 
-def with_options(query: _Model, plan: Plan, *, ipw: str | None = None, **options: object) -> _Model:
+def with_options[Model: Regression](query: Model, plan: Plan, *, ipw: str | None = None, **options: object) -> Model:
     """The model with further fields, where `ipw` is a formula. Raises `AnalyticsError` and `ValidationError`."""
     try:
         propensity = None if ipw is None else glm_query(ipw, plan, family=BINOMIAL.name)
@@ -158,7 +156,7 @@ def _check_stands_alone(text: str, query: Glm) -> None:
             )
 
 
-def _weighted(query: _Model, plan: Plan, weights: str) -> _Model:
+def _weighted[Model: Regression](query: Model, plan: Plan, weights: str) -> Model:
     node = read_name(weights, plan.columns)
     name = name_of(node)
     expressions = dict(query.expressions)

@@ -51,7 +51,7 @@ def _open_vault(folder: Folder) -> Vault | None:
     """None if that needs a prompt, or a key is damaged."""
     try:
         return open_vault(folder.root, None) if folder.vault.exists() else None
-    except (FileError, SettingsError, OSError):
+    except FileError, SettingsError, OSError:
         return None
 
 

@@ -67,7 +67,7 @@ class _StoredVersion:
         yield self._verify_record
         try:
             version = self.records.version(self._name, self._number)
-        except (VaultError, ValueError):
+        except VaultError, ValueError:
             return  # The first part reports it.
         if self._is_read(version) and os.path.isdir(version.place):
             yield from self._chunks(version).parts()
@@ -104,7 +104,7 @@ class _StoredVersion:
         except VersionNotFound:
             if self._is_lost():
                 yield Damage(self._record, f"{self._record} is missing", FROM_BACKUP)
-        except (VersionDamaged, OSError, ValueError):
+        except VersionDamaged, OSError, ValueError:
             if self._record.exists():
                 says = f"{self._record} is damaged, or does not match {self.chunk_list} or this member's data keys"
                 yield Damage(self._record, says, f"for both files, {FROM_BACKUP}")

@@ -17,7 +17,7 @@ def _verify_votes(stores: Stores) -> Iterator[Damage]:
     path = stores.folder.votes
     try:
         verify_vote_log(path, read_genesis(stores.folder.genesis).body.digest)
-    except (FileError, FileNotFoundError):
+    except FileError, FileNotFoundError:
         return  # The check of the folder reports an unreadable genesis and a missing log.
     except OSError as error:
         advice = (

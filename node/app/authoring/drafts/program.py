@@ -42,7 +42,7 @@ class DraftFiles:
     force: bool
 
     @staticmethod
-    def plan(out: Path, *, files: Sequence[Path] = (), data: Path | None = None, force: bool = False) -> "DraftFiles":
+    def plan(out: Path, *, files: Sequence[Path] = (), data: Path | None = None, force: bool = False) -> DraftFiles:
         """Name the draft's files after the job file `out`. Raises `DraftFilesError`, `OSError`.
 
         `files` are the extra files and folders. `force` allows replacing an earlier draft, but nothing else.

@@ -112,7 +112,7 @@ def _is_python(path: Path, folder: Path) -> bool:
 def _nodes(text: str) -> Iterator[ast.AST]:
     try:
         return ast.walk(ast.parse(text))
-    except (SyntaxError, ValueError, RecursionError):
+    except SyntaxError, ValueError, RecursionError:
         return iter(())
 
 

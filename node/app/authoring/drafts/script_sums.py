@@ -41,7 +41,7 @@ class Trace:
     """The digests of the tensors that must be equal at all members. Empty without sums."""
 
     @staticmethod
-    def of(process: ScriptProcess) -> "Trace":
+    def of(process: ScriptProcess) -> Trace:
         """Ask a script that has just reached its loop."""
         fields = json.loads(process.call({"do": "trace"})[1][0])
         return Trace(**{**fields, "sums": sums_in(fields["sums"])})

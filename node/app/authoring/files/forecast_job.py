@@ -67,7 +67,7 @@ def _without_steps(
         if not history.every_step:
             return recipe, ()
         features = [_at_horizon(one, history, recipe["horizon"]) for one in history.features]
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return recipe, ()  # The validation of the whole recipe says what is wrong.
     is_relative = history.naive is not None and not is_private
     older = History(step=history.step, known=history.known, features=tuple(features), relative=is_relative)

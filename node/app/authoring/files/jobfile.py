@@ -193,7 +193,7 @@ class JobFile(StrictModel):
     @classmethod
     def read(
         cls, file: Path, job: Mapping[str, Any] | None = None, warn: Warn | None = None, **overrides: Any
-    ) -> "JobFile":
+    ) -> JobFile:
         """Read and validate a job file, except for its recipe. Raises `JobFileError`.
 
         `job` replaces the file's contents. `overrides` replace single fields, unless they are None or an empty list.

@@ -147,7 +147,7 @@ def _undone_if_stopped(undo: Callable[[], None], announce: Callable[[], None]) -
     """Undo an import if the approval is refused. After any other error, it may have taken effect, so the copy stays."""
     try:
         yield
-    except (DaemonRefused, FindingError):
+    except DaemonRefused, FindingError:
         undo()
         raise
     except BaseException:

@@ -6,7 +6,6 @@ Functions block, and raise `OSError` and `VaultError`.
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from node.app.consent.datasets.copies import content_digest
 from node.app.consent.entries.approvals import approved_files
@@ -21,8 +20,6 @@ from node.edge.vault.exclusions import Filtered
 from node.edge.vault.originals import Identity
 from node.edge.vault.traces import Trace
 
-_Known = TypeVar("_Known", bound=Version | Trace)
-
 
 def identities_of(vault: Vault, versions: Iterable[Version | Trace]) -> set[Identity]:
     """Those of the versions that have a single, readable file."""
@@ -33,9 +30,9 @@ def identities_of(vault: Vault, versions: Iterable[Version | Trace]) -> set[Iden
     return identities
 
 
-def versions_among(
-    vault: Vault, versions: Iterable[_Known], files: Collection[Identity]
-) -> Iterator[tuple[Identity, _Known]]:
+def versions_among[Known: Version | Trace](
+    vault: Vault, versions: Iterable[Known], files: Collection[Identity]
+) -> Iterator[tuple[Identity, Known]]:
     """Those versions that have the content of one of the files. Decrypts only those that have its size."""
     sizes = {size for size, _ in files}
     for version in versions:

@@ -4,7 +4,7 @@ import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from node.app.consent.entries.linkages import IdSource
 from node.app.folder.settings import Folder
@@ -15,8 +15,6 @@ from node.base.types import Digest
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.storage.errors import FileError
 from node.edge.storage.files import sync_folder
-
-T = TypeVar("T")
 
 _RESULT: Final = ".result"
 _MATCHES: Final = ".matches"
@@ -113,7 +111,7 @@ class LinkageResults:
     def _path(self, id_: Digest, suffix: str) -> Path:
         return self._directory / f"{id_.hex()}{suffix}"
 
-    def _read(self, kind: type[T], path: Path) -> T | None:
+    def _read[T](self, kind: type[T], path: Path) -> T | None:
         try:
             return decode(kind, self._sealer.open(path.name, path.read_bytes()))
         except FileNotFoundError:

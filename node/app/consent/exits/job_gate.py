@@ -257,7 +257,7 @@ class JobGate:
                 if earlier is None or earlier.digest == digest:
                     await self._release(job, slot, digest)
                     return True
-        except (LeaveError, OSError):
+        except LeaveError, OSError:
             pass
         return False
 

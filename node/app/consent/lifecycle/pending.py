@@ -48,7 +48,7 @@ class PendingState:
         for name in sorted(names):
             try:
                 self.stored.append(self._files.read(name))
-            except (OSError, ValueError, DecodeError):
+            except OSError, ValueError, DecodeError:
                 self.damaged.append(str(self._files.directory / name))
         self.stored.sort(key=lambda stored: stored.time_ms)
 

@@ -160,7 +160,7 @@ class Channel:
         header = self._header(self.peer, request)
         try:
             signed = decode(_Signed, open_sealed_with_any(self._endpoint.keys.data, response, header))
-        except (SealError, DecodeError):
+        except SealError, DecodeError:
             return None
         node_key = next(pins.node_keys(self._endpoint.journal.read(), self.peer), None)
         if node_key is None or not verify(node_key, _statement(header, signed.body), signed.signature):

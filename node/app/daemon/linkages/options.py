@@ -1,7 +1,7 @@
 """Validates what a client sends for a linkage. Functions raise `OperatorRefusal`."""
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, Field, ValidationError
 
@@ -10,8 +10,6 @@ from node.base.read_hints import REDCAP_CHOICES
 from node.base.types import OrgId, is_data_name
 from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts.linkages import IdField, IdKind, Purpose, Terms, why_not_terms
-
-Model = TypeVar("Model", bound=BaseModel)
 
 
 class Options(BaseModel, frozen=True, extra="forbid"):
@@ -74,7 +72,7 @@ def _gets_data_set(org: OrgId, terms: Terms) -> bool:
     return terms.purpose is Purpose.MATCH
 
 
-def _parse(model: type[Model], given: Mapping[str, Any]) -> Model:
+def _parse[Model: BaseModel](model: type[Model], given: Mapping[str, Any]) -> Model:
     try:
         return model.model_validate(given)
     except ValidationError as error:

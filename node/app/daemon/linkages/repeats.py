@@ -88,7 +88,7 @@ class RepeatAgent(Capability):
         deferral = self._deferrals.get(id_)
         return "" if deferral is None else f"your daemon did not approve this repeat, because {deferral.reason}"
 
-    async def _answer(self, repeat: "_Repeat") -> None:
+    async def _answer(self, repeat: _Repeat) -> None:
         if not repeat.is_decided():
             if why := repeat.why_not():
                 self._deferrals[repeat.id] = _Deferral(why)

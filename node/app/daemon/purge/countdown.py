@@ -29,7 +29,7 @@ class Countdown:
     stood_ms: Mapping[str, int] = field(default_factory=dict)
     """By the id of each announced deadline, for how much running time its notice has stood."""
 
-    def advanced(self, deadlines: Iterable[Deadline], *, elapsed_ms: int, wall_ms: int, block_ms: int) -> "Countdown":
+    def advanced(self, deadlines: Iterable[Deadline], *, elapsed_ms: int, wall_ms: int, block_ms: int) -> Countdown:
         """The state after `elapsed_ms` on the monotonic clock."""
         counted_ms = self.confirmed_ms + elapsed_ms
         confirmed_ms = min(wall_ms, max(counted_ms, block_ms))

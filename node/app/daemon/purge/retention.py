@@ -161,7 +161,7 @@ class Retention(Capability):
     def _load(self) -> Countdown:
         try:
             return _COUNTDOWN.validate_json(self._path.read_bytes())
-        except (OSError, ValidationError):
+        except OSError, ValidationError:
             return Countdown()
 
     def _save(self) -> None:

@@ -93,7 +93,7 @@ def _application(
 def _offer(entries: View, provider: OrgId, offer: Offer, applicant: OrgId, time_ms: int) -> compute_shapes.LedgerOffer:
     smallest, bandwidth = _smallest_lease(applicant, offer), resources.offered_bandwidth(entries, provider)
     per_member = resources.per_member(entries, provider)
-    most = Amount(*map(min, astuple(offer.most), astuple(per_member or offer.most)))
+    most = Amount(*map(min, astuple(offer.most), astuple(per_member or offer.most), strict=True))
     return {
         "org": provider,
         "free": _amount(resources.free(entries, provider)),

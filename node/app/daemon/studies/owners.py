@@ -151,7 +151,7 @@ class OwnerConsent:
         try:
             selection = read_selection(self.records.folder, study.id, approval.data)
             sha256 = self.records.choices(study.id, approval.data).sha256
-        except (AnalyticsError, LearnerError, OSError):
+        except AnalyticsError, LearnerError, OSError:
             return None
         if selection is None:
             return None

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Final, TypeVarTuple
 
 import structlog
 
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from node.app.daemon.tracking.sender import Sender
 
 log = structlog.get_logger()
-T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 INTERVAL_S: Final = 1.0
@@ -187,7 +186,7 @@ class Tracker(Capability):
             job_file(self._folder, job_view.id, _TENSORBOARD).touch(PRIVATE)
 
 
-async def _in_thread(work: Callable[[*Ts], T], *arguments: *Ts) -> T:
+async def _in_thread[*Ts, T](work: Callable[[*Ts], T], *arguments: *Ts) -> T:
     """Like `asyncio.to_thread`, but cancellation waits for the work, so that a stopped member writes no more files."""
     done = asyncio.get_running_loop().run_in_executor(None, work, *arguments)
     try:

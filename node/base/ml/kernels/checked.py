@@ -7,7 +7,7 @@ writable, and must not overlap an input. Anything else raises `ValueError`, in b
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,8 +15,6 @@ from numpy.typing import NDArray
 from node.base.ml.kernels import numpy_loops
 from node.base.ml.kernels.numpy_loops import Float32s, Int32s
 from node.base.ml.kernels.selection import SELECTED
-
-T = TypeVar("T", bound=np.generic)
 
 _INT32_MAX: Final = (1 << 31) - 1
 _FLOAT32_MIN: Final = float(np.finfo(np.float32).tiny)
@@ -230,7 +228,7 @@ def _rotatable(rows: Int32s) -> Int32s:
     return values
 
 
-def _input(array: NDArray[T], dtype: type[T], size: int) -> NDArray[T]:
+def _input[T: np.generic](array: NDArray[T], dtype: type[T], size: int) -> NDArray[T]:
     _check_shape(array, dtype, size)
     return np.ascontiguousarray(array)
 

@@ -5,7 +5,7 @@ log makes every attempt end in the same checkpoint, so it doesn't matter in whic
 """
 
 from enum import Enum, auto
-from typing import Final, Generic, assert_never
+from typing import Final, assert_never
 
 import numpy as np
 
@@ -45,7 +45,6 @@ from node.core.averaging.chained.types import (
     PeerFault,
     Received,
     Restarted,
-    S,
     Setup,
     Store,
 )
@@ -63,7 +62,7 @@ class _Awaiting(Enum):
     CONFIRMATIONS = auto()
 
 
-class Chain(Generic[S]):
+class Chain[S]:
     """Runs sums from `first` until all members have stored the same checkpoint. Not thread-safe."""
 
     def __init__(self, setup: Setup, first: S, log: bytes, signer: Signer, entropy: Entropy) -> None:

@@ -6,7 +6,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from node.base.types import Digest, OrgId, Tick
 from node.core.averaging.sum.integers import Int32s
@@ -14,8 +14,6 @@ from node.core.averaging.sum.integers import Int32s
 SUMS_MAX: Final = 32
 MEMBERS_MAX: Final = 64
 CHECKPOINT_AFTER_MS: Final = 3000
-
-S = TypeVar("S")
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +77,7 @@ class Contributed:
 
 
 @dataclass(frozen=True, slots=True)
-class Advanced(Generic[S]):
+class Advanced[S]:
     """The outcome of `Advance`. No sum follows a state that `is_final`."""
 
     state: S
@@ -92,7 +90,7 @@ class CheckpointWanted:
     """Ask for a checkpoint as early as possible, such as because the job was stopped."""
 
 
-Input = Connected | Received | Contributed | Advanced[S] | CheckpointWanted | Tick
+type Input[S] = Connected | Received | Contributed | Advanced[S] | CheckpointWanted | Tick
 """There are no timers. A `Tick` only starts a member that has no peers."""
 
 # Effects. Perform them in order, also across steps. `WriteLog`, `Seal` and `Store` must be durable before a later one.
@@ -107,7 +105,7 @@ class Send:
 
 
 @dataclass(frozen=True, slots=True)
-class Contribute(Generic[S]):
+class Contribute[S]:
     """Compute this member's words from `state`, which follows `sums` sums of this round. Outcome: `Contributed`.
 
     At most one `Contribute` or `Advance` is outstanding. Each needs its outcome, even after `Restarted`.
@@ -118,7 +116,7 @@ class Contribute(Generic[S]):
 
 
 @dataclass(frozen=True, slots=True)
-class Advance(Generic[S]):
+class Advance[S]:
     """Compute the next state. It must depend on nothing that can change during the round. Outcome: `Advanced`."""
 
     state: S
@@ -145,7 +143,7 @@ class Seal:
 
 
 @dataclass(frozen=True, slots=True)
-class Store(Generic[S]):
+class Store[S]:
     """Store the round's last state durably, replacing any earlier one. It counts only after `Finished`."""
 
     state: S
@@ -200,4 +198,6 @@ class Failed:
     culprit: OrgId | None = None
 
 
-Effect = Send | Contribute[S] | Advance[S] | WriteLog | Seal | Store[S] | Restarted | Finished | PeerFault | Failed
+type Effect[S] = (
+    Send | Contribute[S] | Advance[S] | WriteLog | Seal | Store[S] | Restarted | Finished | PeerFault | Failed
+)

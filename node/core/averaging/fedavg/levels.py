@@ -48,7 +48,7 @@ class Blocks:
     """The first block of each tensor that has any, and the number of all."""
 
     @classmethod
-    def of(cls, layout: Layout, parameters: Iterable[Span]) -> "Blocks":
+    def of(cls, layout: Layout, parameters: Iterable[Span]) -> Blocks:
         """`parameters` are the tensors that are no buffers. A model whose leaves have padding has no blocks."""
         leaves: list[int] = []
         bounds = [0]
@@ -83,7 +83,7 @@ class Levels:
         levels[self._blocks.leaves] = self._expected()
         return levels.tobytes()
 
-    def following(self, sums: "MeasuredSums", contributors: int, present: Fraction) -> bytes:
+    def following(self, sums: MeasuredSums, contributors: int, present: Fraction) -> bytes:
         """The next round's bytes. `present` is the contributors' share of the weights, as absent members may return."""
         leaves = self._blocks.leaves
         expected = self._expected()

@@ -62,11 +62,11 @@ class Layout:
     """In a job that rotates its narrow leaves, each leaf's level in this round: see `rotation`. 0 means full width."""
 
     @classmethod
-    def of(cls, job: JobView, wide: Sequence[tuple[int, int]] = ()) -> "Layout":
+    def of(cls, job: JobView, wide: Sequence[tuple[int, int]] = ()) -> Layout:
         """The layout of a prepared job."""
         return cls(job.length, job.leaf_width, job.leaf_values, job.aggregation, tuple(wide), job.options.leaf_hash)
 
-    def shortened(self, length: int) -> "Layout":
+    def shortened(self, length: int) -> Layout:
         """The layout for a round of an exact job that needs only `length` values. It may have room for a few more.
 
         The leaves shrink but keep their number and their padding, so the ledger's ranges still apply.

@@ -188,7 +188,7 @@ class Result:
     @classmethod
     def of(
         cls, layout: Layout, start: int, stop: int, sums: Iterable[memoryview], allocator: Allocator = in_memory
-    ) -> "Result":
+    ) -> Result:
         """Commit to the bytes of each chunk's leaves, which are copied as `sums` yields them."""
         bounds = layout.chunks(start, stop)
         slots = chunk_slots(bounds, layout.sum_bytes, allocator)

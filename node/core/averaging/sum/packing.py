@@ -50,7 +50,7 @@ class Contribution(ABC):
     def values(self, start: int, stop: int) -> Int32s:
         """A new array with the values [start, stop), as far as there are any. Raises `RuleError`."""
 
-    def finish(self) -> None:  # noqa: B027 optional
+    def finish(self) -> None:
         """Called once after the last block, before the update is stored."""
 
 

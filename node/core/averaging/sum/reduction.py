@@ -67,7 +67,7 @@ class Total:
         weight: int,
         unmasker: Unmasker | None,
         allocator: Allocator = in_memory,
-    ) -> "Total":
+    ) -> Total:
         """Decode one update. A masked one needs its owner's `weight`, and an `unmasker` with all its owner's seeds."""
         leaves = (update.leaves(start, stop) for start, stop in layout.chunks(0, layout.count))
         weights = [1 if unmasker is None else weight]

@@ -11,7 +11,7 @@ SlotKey = NewType("SlotKey", str)
 
 _PATTERNS: Final[dict[Any, str]] = {bytes: "(?:[0-9a-f]{16})+", int: "-?[0-9]+", str: ".*"}
 """An id has at least 8 bytes, so that a number is not mistaken for one."""
-_CLASSES: Final[dict[str, type["Slot"]]] = {}
+_CLASSES: Final[dict[str, type[Slot]]] = {}
 
 
 @dataclass(frozen=True, slots=True)

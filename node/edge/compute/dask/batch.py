@@ -120,7 +120,7 @@ async def cancel(submitted: Submitted) -> None:
             raise OSError(done.stderr.decode(errors="replace").strip())
 
 
-async def _run(*command: str) -> "subprocess.CompletedProcess[bytes]":
+async def _run(*command: str) -> subprocess.CompletedProcess[bytes]:
     """Raises `OSError`."""
     process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     try:

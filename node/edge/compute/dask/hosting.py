@@ -30,7 +30,7 @@ END_S: Final = 15.0
 class _Hosted:
     process: asyncio.subprocess.Process
     lease: asyncio.Timeout
-    supervisor: "asyncio.Task[None]"
+    supervisor: asyncio.Task[None]
     unread: int = 0
     """The bytes that remain of the frame that is being read."""
 

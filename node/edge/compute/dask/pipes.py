@@ -23,7 +23,7 @@ PRIORITY: Final = 100
 class _Placed:
     client: Client
     worker: str
-    renewing: "asyncio.Task[None]"
+    renewing: asyncio.Task[None]
 
 
 class Pipes:
@@ -136,7 +136,7 @@ class Pipes:
             raise WorkError(f"Lost the Dask worker {placed.worker} or its process: {_describe(error)}.") from error
 
 
-def _discard(task: "asyncio.Task[Any]") -> None:
+def _discard(task: asyncio.Task[Any]) -> None:
     task.cancel()
     task.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import Learner, LearnerError, Statistics
@@ -24,8 +24,6 @@ from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
 from node.learning.spec.sums import Totals
 from node.ledger.contracts.training import Ending, JobView, Selected, TrainingRound
-
-T = TypeVar("T")
 
 STATE_OVERHEAD_BYTES_MAX = 4 << 20
 
@@ -119,7 +117,7 @@ class Site(Protocol):
         """The fewest examples on which the egress policy lets a score rest."""
         ...
 
-    async def load(self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
+    async def load[T](self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
         """Return the approved data's path and `read(path)`, which outlives the round. Raises `LearnerError`."""
         ...
 
@@ -200,7 +198,7 @@ class Algorithm(ABC):
         """Store the totals of a training script's sums in the first state. Blocking."""
         raise LearnerError("This algorithm cannot run a script with sums.")
 
-    async def before_advance(self, state: State) -> None:  # noqa: B027 optional
+    async def before_advance(self, state: State) -> None:
         """Obtain what `advance` needs from this member's data, which `contribute` may have used before a restart."""
 
     def begin_advance(
@@ -262,7 +260,7 @@ class Algorithm(ABC):
         """Whether `finish` gets the job's result instead of its last state."""
         return False
 
-    async def finish(self, state: State, training_round: int, data: Path) -> None:  # noqa: B027 optional
+    async def finish(self, state: State, training_round: int, data: Path) -> None:
         """Use that round's state locally. Other members don't wait for this, and learn nothing from it."""
 
     def published_score(self, evaluation: Evaluation | None, org: OrgId) -> int | None:

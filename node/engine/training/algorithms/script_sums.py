@@ -40,7 +40,7 @@ class ScriptSums:
     sums: Sequence[Sum]
 
     @staticmethod
-    def of(job: JobView, learner: Learner, start: Buffer | None) -> "ScriptSums | None":
+    def of(job: JobView, learner: Learner, start: Buffer | None) -> ScriptSums | None:
         """None if the job has no sums, or takes their totals from the model that it starts from."""
         spec = JobSpec.of(job)
         if not spec.sums:
@@ -126,7 +126,7 @@ def _checked(declared: Sum, reply: bytes) -> Values:
     """The script's process is untrusted, and may send only what the approval showed."""
     try:
         values: Values = json.loads(reply)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         values = ()
     if not declared.fits(values):
         raise LearnerError(f"The training process returned something else than the sum {declared.describe()}.")

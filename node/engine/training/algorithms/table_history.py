@@ -52,7 +52,7 @@ class MergeRules:
     is_per_site: bool
     orders: tuple[LevelOrder, ...]
 
-    def conflicts_with(self, other: "MergeRules") -> bool:
+    def conflicts_with(self, other: MergeRules) -> bool:
         """Whether two tables under these rules could merge a rare level with different partners."""
         if self.by_counts != other.by_counts:
             return True

@@ -65,6 +65,6 @@ class StoredChunks:
                 message = await asyncio.to_thread(next, messages, None)
                 if message is None or not await piece.take(index, message):
                     return False
-        except (BadChunk, LinkError):
+        except BadChunk, LinkError:
             return False
         return True

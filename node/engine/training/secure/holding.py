@@ -99,7 +99,7 @@ class Holdings:
         try:
             dealt = decode(DealtShares, content)
             verify_dealt(secure_round(job, record), dealer, self._org, root, dealt)
-        except (DecodeError, BadChunk):
+        except DecodeError, BadChunk:
             return None
         return dealt
 

@@ -67,7 +67,7 @@ class JobKeyStore:
         path = self._path(job)
         try:
             return self._sealer.open(path.name, path.read_bytes())
-        except (FileNotFoundError, FileError):
+        except FileNotFoundError, FileError:
             return None
 
     def _path(self, job: Digest) -> Path:

@@ -5,15 +5,13 @@ No request names a holder or a seed. The server derives both from the caller's i
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 from node.base.codec import DecodeError, decode
 from node.base.ports import BadChunk, PeerRefused
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum.shares import DealtShares, RevealedShares, SecureRound, SeedRecovery, verify_dealt
 from node.engine.training.threads import to_thread_if_large
-
-T = TypeVar("T")
 
 DEALT_BYTES_MAX = 8 << 10
 REVEALED_BYTES_MAX = 1 << 20
@@ -101,7 +99,7 @@ class RevealPiece:
         return {shares.dealer for shares in revealed.dealers}
 
 
-def _decode(kind: type[T], message: bytes | memoryview, bytes_max: int) -> T:
+def _decode[T](kind: type[T], message: bytes | memoryview, bytes_max: int) -> T:
     if len(message) > bytes_max:
         raise BadChunk(f"the shares have {len(message)} bytes; the limit is {bytes_max}")
     try:

@@ -26,7 +26,7 @@ class Clock:
     """Empty if no zone is known."""
 
     @staticmethod
-    def of(recipe: Recipe, read_as: Sequence[str]) -> "Clock":
+    def of(recipe: Recipe, read_as: Sequence[str]) -> Clock:
         """The zone of the recipe's time column, or else the one that the file's owner named."""
         column = recipe.sources.get(recipe.time or "")
         if isinstance(column, Date) and column.zone is not None and column.zone != NO_ZONE:

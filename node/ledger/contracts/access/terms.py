@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from typing import Self, TypeVar
+from typing import Self
 
 from node.base.codec import versioned
 from node.base.types import Digest, OrgId
@@ -15,8 +15,6 @@ BENEFICIARIES_MAX = 128
 ROW_OPERATIONS = (Operation.DOWNLOAD, Operation.TRAIN)
 """The operations that run on the recipient's machine. For all others the data set and its key stay with the owner."""
 _WIDEST_FIRST = (*ROW_OPERATIONS, Operation.COMPUTE, Operation.STATISTICS, Operation.EVALUATE)
-
-_Item = TypeVar("_Item")
 
 
 @versioned("columns", original=None)
@@ -103,7 +101,7 @@ def operation_names(operations: Iterable[Operation]) -> list[str]:
     return [operation.name.lower() for operation in operations]
 
 
-def _common(first: tuple[_Item, ...] | None, second: tuple[_Item, ...] | None) -> tuple[_Item, ...] | None:
+def _common[Item](first: tuple[Item, ...] | None, second: tuple[Item, ...] | None) -> tuple[Item, ...] | None:
     if first is None:
         return second
     if second is None:

@@ -32,13 +32,13 @@ class Amount:
     storage_mb: int = 0
     """Storage for encrypted replicas of data sets."""
 
-    def __add__(self, other: "Amount") -> "Amount":
+    def __add__(self, other: Amount) -> Amount:
         return Amount(*(getattr(self, field.name) + getattr(other, field.name) for field in fields(self)))
 
-    def __sub__(self, other: "Amount") -> "Amount":
+    def __sub__(self, other: Amount) -> Amount:
         return Amount(*(getattr(self, field.name) - getattr(other, field.name) for field in fields(self)))
 
-    def lacking(self, wanted: "Amount") -> tuple[str, ...]:
+    def lacking(self, wanted: Amount) -> tuple[str, ...]:
         """The names of the fields in which `wanted` exceeds this amount; empty if it fits."""
         return tuple(field.name for field in fields(self) if getattr(wanted, field.name) > getattr(self, field.name))
 
@@ -101,7 +101,7 @@ class OfferTerms:
     per_member: Amount | None = None
     """The limit for all leases of one holder together."""
 
-    def call(self) -> tuple[str, "Offer | OfferBandwidth | OfferTerms"]:
+    def call(self) -> tuple[str, Offer | OfferBandwidth | OfferTerms]:
         """The oldest method that can publish these terms, with its payload."""
         if self.per_member is not None:
             return "offer-with-terms", self

@@ -83,5 +83,5 @@ class OptimizerTerm:
             return {
                 name: value for name, value in settings if name.isascii() and name.isidentifier() and abs(value) < 1e300
             }
-        except (AttributeError, RecursionError, TypeError, ValueError):
+        except AttributeError, RecursionError, TypeError, ValueError:
             return {}

@@ -5,13 +5,9 @@ A robust job trims its `faulty` highest and lowest metrics, and no member counts
 """
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from node.base.ml.selection import Selection, exact_values
 from node.base.types import OrgId
-
-Name = TypeVar("Name", bound=str)
-Score = TypeVar("Score", int, float)
 
 
 def published_score(
@@ -41,7 +37,9 @@ def compare(new: Mapping[OrgId, int], old: Mapping[OrgId, int], rows: Mapping[Or
     return (difference > 0) - (difference < 0)
 
 
-def counted_reports(steps: Mapping[Name, Score], rows: Mapping[Name, int], faulty: int) -> list[tuple[Score, int]]:
+def counted_reports[Name: str, Score: (int, float)](
+    steps: Mapping[Name, Score], rows: Mapping[Name, int], faulty: int
+) -> list[tuple[Score, int]]:
     """The steps and weight of each report that counts."""
     if not faulty:
         return [(one, rows[org]) for org, one in steps.items()]

@@ -116,7 +116,7 @@ def test_rotate_matches_python_integers_and_never_saturates(either, exponent, bi
     rounded = [(value + int(mask) + unit // 2) // unit * unit for value, mask in zip(scaled, masks, strict=True)]
     sent = [word - int(mask) for word, mask in zip(rounded, masks, strict=True)]
     assert tops.tolist() == [word % 2**32 >> 16 for word in rounded]
-    assert int(checksum) % 2**64 == sum(map(operator.mul, sent, FACTORS.tolist())) % 2**64
+    assert int(checksum) % 2**64 == sum(map(operator.mul, sent, FACTORS.tolist(), strict=True)) % 2**64
 
 
 def test_unrotate_inverts_the_transform_and_clips(either):

@@ -544,7 +544,7 @@ def test_every_field_of_every_message_may_lie_and_nothing_crashes(name):
             mutant = changed(good, path, lie)
             try:
                 wire = encode(mutant, PeerMessage)
-            except (ValueError, TypeError, OverflowError, AttributeError):
+            except ValueError, TypeError, OverflowError, AttributeError:
                 # No peer can send it.
                 continue
             if mutant == good:

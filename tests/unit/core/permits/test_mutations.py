@@ -22,7 +22,7 @@ def all_cases_pass():
     try:
         for case in CASES:
             case()
-    except (Exception, pytest.fail.Exception):
+    except Exception, pytest.fail.Exception:
         return False
     return True
 

@@ -78,7 +78,7 @@ class Party:
     heard: Heard
     transport: GrpcTransport
 
-    async def linked(self, *peers: "Party") -> None:
+    async def linked(self, *peers: Party) -> None:
         await self.heard.until(lambda: {peer.org for peer in peers} <= self.transport.connected())
 
 

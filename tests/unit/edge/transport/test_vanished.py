@@ -13,7 +13,7 @@ class Wire:
         self._writers: list[asyncio.StreamWriter] = []
         self.has_vanished = False
 
-    async def __aenter__(self) -> "Wire":
+    async def __aenter__(self) -> Wire:
         self._server = await asyncio.start_server(self._carry_both, "127.0.0.1", 0)
         self.port = self._server.sockets[0].getsockname()[1]
         return self

@@ -60,7 +60,7 @@ class World:
     def refused(self, org: OrgId, *used: Used) -> str:
         return self.bench.refused(org, "approve", Approve(self.id, ROOT, 100, used))
 
-    def started(self) -> "World":
+    def started(self) -> World:
         self.approve(ADA)
         self.approve(BOB, Used(DATA, 1, self.basis))
         return self

@@ -54,7 +54,7 @@ class SeriesOptions:
     naive: str | None = None
     smallest_unit: float | None = None
 
-    def resolved(self, column_named: Callable[[str], str], label: str, event: str | None) -> "SeriesOptions":
+    def resolved(self, column_named: Callable[[str], str], label: str, event: str | None) -> SeriesOptions:
         """Validate the options, and spell their columns as the data does. Raises `JobDraftError`."""
         given = {"--known": self.known or None, "--naive": self.naive, "--smallest-unit": self.smallest_unit}
         for option, value in given.items():
