@@ -298,7 +298,7 @@ def _is_spiked_run(rest: _Histogram, codes: _Histogram) -> bool:
     run = _run(codes)
     if len(run) < 2 or len(rest) < QUANTITY_VALUES_MIN or 2 * run.total > rest.total or run.values[-1] not in _NINES:
         return False
-    return bool(run.rows.min() >= max(SPIKE_ROWS_MIN, 5 * rest.rows[-NEIGHBORS:].max()))
+    return int(run.rows.min()) >= max(SPIKE_ROWS_MIN, 5 * int(rest.rows[-NEIGHBORS:].max()))
 
 
 def _scale_codes(column: _Histogram) -> list[float]:

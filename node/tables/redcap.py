@@ -57,7 +57,7 @@ class Key:
     codes: NDArray[np.int64]
 
     def among(self, rows: Mask) -> list[str]:
-        return [self.values[code] for code in np.unique(self.codes[rows]) if code >= 0]
+        return [self.values[code] for code in np.unique(self.codes[rows]).tolist() if code >= 0]
 
     def at(self, position: int) -> tuple[str, ...]:
         """The value in one row, or none."""

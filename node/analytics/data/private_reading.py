@@ -95,7 +95,7 @@ class _Numbers(_Reader):
         parsed, is_invalid = (each.to_numpy(zero_copy_only=False) for each in typed("number", digits))
         is_coded = find_codes(digits, parsed, self.codes, pa.float32() if self._is_rounded else stored.type) != NO_CODE
         self._count_invalid(cells.filter(is_invalid & ~is_coded))
-        return np.where(is_coded, np.nan, parsed + 0.0)
+        return np.asarray(np.where(is_coded, np.nan, parsed + 0.0))
 
     @property
     def advice(self) -> str:

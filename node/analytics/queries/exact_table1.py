@@ -60,9 +60,8 @@ class ExactTable1Procedure(Table1Procedure):
             entry.update(summary)
         tests = (yield from self._test(variables, tables, levels)) if self._has_tests else {}
         for variable in variables:
-            for entry, is_concealed in zip(
-                [variable["overall"], *variable["groups"]], [False, *concealed], strict=True
-            ):
+            described: list[Any] = [variable["overall"], *variable["groups"]]
+            for entry, is_concealed in zip(described, [False, *concealed], strict=True):
                 if is_concealed and not entry["n"]:
                     entry["missing"] = None
                 elif is_concealed or is_small(entry["n"], k):

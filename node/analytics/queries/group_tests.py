@@ -78,7 +78,7 @@ def compare_ranks(columns: Sequence[Ranked]) -> Steps[list[Result | None]]:
         raise InconsistentSumsError
 
     def rank_sums(frame: Frame) -> list[float]:
-        sums = []
+        sums: list[float] = []
         for column, (values, ties) in zip(columns, distinct, strict=True):
             ranks = ties.cumsum() - (ties - 1) / 2
             sums += [ranks.take(values.searchsorted(own(frame)), mode="clip").sum() for own in column.values]

@@ -78,7 +78,7 @@ def rank_scores(rows: int, positives: int, k: int, *, own_cells: bool, is_guarde
 
     def count_positives(frame: Frame) -> tuple[Counts, list[float]]:
         bins = grid.bins(frame)[frame.numbers[LABEL] == 1]
-        return np.bincount(coarse[bins], minlength=size), [ranks[bins].sum(), (fine[bins] - 1).sum()]
+        return np.bincount(coarse[bins], minlength=size), [ranks[bins].sum(), int((fine[bins] - 1).sum())]
 
     totals = yield Sum(Size(counts=size, reals=2), count_positives)
     cells = np.stack([np.bincount(coarse, fine).astype(np.int64) - totals.counts, totals.counts], axis=1)

@@ -107,7 +107,7 @@ def _with_ph_test(model: Report, tests: list[Result] | None) -> Report:
         p = None if statistic is None else float(special.chdtrc(test["df"], statistic))
         records.append(test | {"p": p})
         rows.append((text_cell(test["term"]), number_cell(statistic), count_cell(test["df"]), p_cell(p)))
-    if singular := [record["term"] for record in records if record["p"] is None]:
+    if singular := [str(record["term"]) for record in records if record["p"] is None]:
         warnings.append(
             f"The test of proportional hazards is undefined for {', '.join(singular)}: the events are at too few "
             "times, a coefficient is infinite, or the columns are almost collinear."

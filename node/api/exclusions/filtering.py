@@ -265,4 +265,4 @@ def source_of(content: Content) -> TableSource:
 
 def _sha256(source: TableSource) -> Digest:
     with source.open() as file:
-        return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]
+        return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[call-overload]

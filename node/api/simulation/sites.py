@@ -87,7 +87,7 @@ class SiteWorker:
         if isinstance(request, StatisticsRequest | StartRequest | messages.SummandRequest):
             parts = [JobSpec.lenient(bytes(parts[0])).with_source(self._source), *parts[1:]]
         if self.checks_file and isinstance(request, messages.FinishRequest):
-            request = messages.FinishRequest(**request.model_dump() | {"checks": True})
+            request = request.model_copy(update={"checks": True})
         console.announce(self._speaker)
         try:
             reply, body = self._exchange({**request.model_dump(), "data": data and str(data)}, parts, reply_type)

@@ -21,4 +21,4 @@ def normal_from_bytes(random: bytes) -> NDArray[np.float64]:
 
     high, low = np.frombuffer(random, "<u8").reshape(-1, 2).T
     tail = ((high >> np.uint64(1)) + (low + 0.5) * 2.0**-64) * 2.0**-64
-    return np.where(high & np.uint64(1), -1.0, 1.0) * np.asarray(ndtri(tail), np.float64)
+    return np.asarray(np.where(high & np.uint64(1), -1.0, 1.0) * ndtri(tail), np.float64)

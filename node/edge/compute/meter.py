@@ -92,7 +92,7 @@ def _counters() -> tuple[float, int, int]:
     return (
         busy,
         0 if disk is None else disk.read_bytes + disk.write_bytes,
-        network.bytes_sent + network.bytes_recv,
+        0 if network is None else network.bytes_sent + network.bytes_recv,
     )
 
 

@@ -386,7 +386,7 @@ class Vault:
         """That of a version's only file, even after its removal. Raises `VaultError`."""
         if isinstance(version, Version):
             with self._reader(version, brief=brief).open() as file:
-                return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]
+                return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[call-overload]
         try:
             return Digest(self.sealer.open(version.root.hex(), version.sealed_sha256))
         except ExplainedError as error:

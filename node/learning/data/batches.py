@@ -59,7 +59,7 @@ class _Reader:
             # Such weights depend only on the class. Looking them up by target is right however a batch is ordered.
             self._class_weights = torch.ones(len(recipe.classes))
             classes, firsts = np.unique(labels.astype(np.int64), return_index=True)
-            self._class_weights[classes] = torch.from_numpy(weights[firsts]).float()
+            self._class_weights[torch.from_numpy(classes)] = torch.from_numpy(weights[firsts]).float()
 
     def describe_not_finite(self, indices: Indices, inputs: Any) -> str | None:
         """Name the batch's examples whose inputs are NaN or infinite, if there are any."""

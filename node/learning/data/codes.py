@@ -98,7 +98,7 @@ def _raw_values(column: Numeric, values: Floats) -> Floats:
     """Undo the transform, and its rounding error, which would turn 999 into 998.9999999999998."""
     if column.transform == "none":
         return values
-    raw = untransformed(column, values)
+    raw: np.ndarray = untransformed(column, values)
     digits = np.ceil(np.log10(np.maximum(np.abs(raw), 1)))
     scale = 10.0 ** np.maximum(_SIGNIFICANT_DIGITS - digits, 0)
     rounded: Floats = np.rint(raw * scale) / scale

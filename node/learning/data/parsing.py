@@ -378,7 +378,7 @@ def _booleans(column: _Column) -> Codes:
 def _ticks(column: _Column) -> Codes:
     values, invalid = ticks(column.cells)
     column.reject_where(invalid, "a checkbox must be empty, yes or no, or have one kind of mark, such as 1 or x")
-    return np.where(values, BOOLEAN_CATEGORIES.index("true"), BOOLEAN_CATEGORIES.index("false")).astype(np.int32)
+    return np.asarray(np.where(values, BOOLEAN_CATEGORIES.index("true"), BOOLEAN_CATEGORIES.index("false")), np.int32)
 
 
 def survival_labels(label: Survival, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floats:

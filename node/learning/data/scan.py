@@ -142,7 +142,7 @@ def rows_not_finite(batch: Any, rows: int) -> np.ndarray[Any, np.dtype[np.bool_]
         return np.array([rows_not_finite(example, 1)[0] for example in batch])
     if isinstance(batch, dict | tuple):
         masks = [rows_not_finite(part, rows) for part in (batch.values() if isinstance(batch, dict) else batch)]
-        return np.logical_or.reduce([np.zeros(rows, np.bool_), *masks])  # type: ignore[no-any-return]
+        return np.logical_or.reduce([np.zeros(rows, np.bool_), *masks])
     mask = np.zeros(rows, np.bool_)
     for value in _dense(batch):
         if value.is_floating_point() and (rows == 1 or value.shape[:1] == (rows,)):

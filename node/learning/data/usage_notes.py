@@ -62,7 +62,8 @@ def usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str
 
 def _stream_notes(stream: Stream) -> Iterator[str]:
     counts = stream.reference.counts
-    if len(counts) > 1 and np.array_equal(*np.split(stream.reference.contents, np.cumsum(counts))[:2]):
+    epochs = np.split(stream.reference.contents, np.cumsum(counts)) if len(counts) > 1 else []
+    if epochs and np.array_equal(epochs[0], epochs[1]):
         yield (
             f"each of the DataLoader's {len(counts)} workers yields the whole IterableDataset, so every example is "
             "repeated: select a shard with torch.utils.data.get_worker_info()"

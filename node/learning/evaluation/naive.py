@@ -122,7 +122,7 @@ def _compare(
     model: Model, rows: Rows, rules: Mapping[NaiveRule, Floats], note: Callable[[str], None] | None = None
 ) -> RuleScores | None:
     recipe = model[0].recipe
-    common = np.flatnonzero(~np.isnan(list(rules.values())).any(axis=0))
+    common = np.flatnonzero(~np.isnan(np.array(list(rules.values()))).any(axis=0))
     if not len(common):
         return None
     outputs = backend_for(recipe).outputs(model, rows.part(common))
@@ -130,7 +130,7 @@ def _compare(
         return None
     scores = {}
     for name, values in rules.items():
-        predicted = values[common]
+        predicted: np.ndarray = values[common]
         if len(recipe.classes) == 2:
             predicted = np.stack([1 - predicted, predicted], axis=1)
         elif recipe.classes:

@@ -109,7 +109,7 @@ def root_mean_squared_error(labels: Floats, predictions: Floats) -> float | None
 
 def probability_bins(probabilities: Floats) -> np.ndarray[Any, np.dtype[np.int64]]:
     """Return the bin of each probability in the calibration error."""
-    return np.clip((probabilities * BINS).astype(np.int64), 0, BINS - 1)
+    return np.asarray(np.clip((probabilities * BINS).astype(np.int64), 0, BINS - 1))
 
 
 def _average_precision(targets: Mask, scores: Floats) -> float:

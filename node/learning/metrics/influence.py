@@ -38,6 +38,9 @@ def error_terms(recipe: Recipe, outputs: LabelledOutputs, groups: Groups) -> dic
 
 def classification_terms(labels: Floats, probabilities: Floats, groups: Groups) -> dict[str, Floats]:
     """The terms for probabilities of class 1, or of shape (rows, classes)."""
+    predicted: np.ndarray
+    confidence: np.ndarray
+    table: np.ndarray
     if probabilities.ndim == 1:
         predicted, classes = (probabilities >= 0.5).astype(np.intp), [1]
         outcomes, confidence = labels == 1, probabilities

@@ -122,4 +122,4 @@ def _keys_of(values: Float32s) -> NDArray[np.uint32]:
 def _values_of(keys: Integers) -> Float32s:
     lowest, highest = _keys_of(np.array([-_LARGEST, _LARGEST]))
     finite = np.clip(keys, lowest, highest).astype(np.uint32)
-    return np.where(finite >= _SIGN, finite ^ _SIGN, ~finite).view(np.float32)
+    return np.asarray(np.where(finite >= _SIGN, finite ^ _SIGN, ~finite)).view(np.float32)

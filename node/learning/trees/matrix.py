@@ -50,7 +50,7 @@ def _values(column: Column, feature: Feature, rows: Rows) -> NDArray[np.float64]
         # The last entry is for all other codes, including the negative ones.
         indices = np.full(max(known, default=0) + 2, np.nan)
         indices[known] = np.arange(len(known))
-        return indices[np.clip(rows.codes[column.name], -1, len(indices) - 1)]
+        return np.asarray(indices[np.clip(rows.codes[column.name], -1, len(indices) - 1)])
     values = rows.numeric[column.name]
     if feature.part is None:
         return values

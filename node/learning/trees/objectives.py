@@ -59,7 +59,7 @@ def class_weights_of(recipe: Recipe) -> tuple[float, ...]:
 def base_of(recipe: Recipe, weight: float, sums: Sequence[float]) -> Floats:
     """Return the best constant margins, from the weighted sum of a numeric label or the weight of each class."""
     if not recipe.is_classification:
-        return np.array(sums) / weight
+        return np.array(sums, np.float64) / weight
     shares = np.array(sums) / weight
     if np.count_nonzero(shares) < 2:
         raise LearnerError(

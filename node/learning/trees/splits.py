@@ -75,7 +75,7 @@ class Scoring:
         step, cover = self.bounded_weight(sums, bounds), self.cover(sums)
         linear = sums[0] * float(np.ldexp(1.0, -self.exponents[0])) * step + self.settings.reg_alpha * np.abs(step)
         scores = -2 * linear - (cover + self.settings.reg_lambda) * step * step
-        return np.where(cover >= self.child_weight, scores, -np.inf)
+        return np.asarray(np.where(cover >= self.child_weight, scores, -np.inf))
 
 
 def levels_of(splits: Splits) -> int:

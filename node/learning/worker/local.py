@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import cast
 
 from node.base.buffers.views import Buffer
 from node.base.extras import optional_imports
@@ -117,7 +118,7 @@ class LocalWorker:
         reply, body = await self._request(request, parts, reply_type, progress, data)
         if reply.kind == "done":
             # The new worker has no ranks, and so no notes of its own.
-            return reply.model_copy(update={"notes": (note,)}), body
+            return cast(R, reply.model_copy(update={"notes": (note,)})), body
         return reply, body
 
     async def _request[R: FinalReply](

@@ -7,7 +7,7 @@ operator is escaped and shortened. `output_checks` decides what may reach other 
 import json
 from collections.abc import Mapping, Sequence
 from functools import cache
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal, cast
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter, ValidationError
 
@@ -433,7 +433,7 @@ def read_reply[R: FinalReply](header: bytes, body_length: int, reply_type: type[
     sent = read_header(header, body_length)
     reply = _validated(json.dumps(sent).encode(), body_length, reply_type)
     texts = {name: _with_structure(sent.get(name), safe) for name, safe in texts_of(reply).items()}
-    return reply.model_copy(update=texts)
+    return cast(ProgressReply | ErrorReply | R, reply.model_copy(update=texts))
 
 
 def texts_of(reply: BaseModel) -> dict[str, Any]:
@@ -467,8 +467,9 @@ def _declared(text: str, codes: set[str]) -> str:
 
 
 def _validated[R: FinalReply](header: bytes, body_length: int, reply_type: type[R]) -> ProgressReply | ErrorReply | R:
+    final: type = reply_type
     try:
-        reply: ProgressReply | ErrorReply | FinalReply = _reader(reply_type).validate_json(header)
+        reply: ProgressReply | ErrorReply | R = _reader(final).validate_json(header)
     except ValidationError as error:
         raise FrameError(safe_line(describe_errors(error))[:ERROR_CHARACTERS_MAX]) from error
     parts: Sequence[int] = reply.parts

@@ -152,7 +152,7 @@ class Book:
                     return value.strip()
                 return "true" if int(value) else "false"
             case "d":
-                return _time_text(from_ISO8601(value))  # type: ignore[no-untyped-call]
+                return _time_text(from_ISO8601(value))
             case _:
                 return self.unescape(value)
 

@@ -191,7 +191,7 @@ class Point:
             sizes = np.abs(residuals)
             largest = np.maximum(sizes, 1 - sizes) if self.model.is_event else sizes
             lost = (1 - weights) * largest * np.sqrt(_column_sums(z * z))
-            return (z * ((1 - weights) * residuals / np.maximum(lost, _PULL_FULL * self.score_norm))).T
+            return np.asarray(z * ((1 - weights) * residuals / np.maximum(lost, _PULL_FULL * self.score_norm))).T
 
         extra = 0 if self.model.is_event else EXTRA_PULL * self.model.share
         return NoisySum(self.model.size, 1.0, self.model.part(PULL) + extra, contributions)

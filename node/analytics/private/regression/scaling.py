@@ -277,6 +277,6 @@ def _centre(edges: Array, table: NoisyTotal) -> Moments:
 def _scale(bound: float, table: NoisyTotal) -> float:
     shares = _significant(table)
     if not shares.any():
-        shares = (table.values == table.values.max()) * (table.values > 2.5 * table.sd)
+        shares = np.where((table.values == table.values.max()) & (table.values > 2.5 * table.sd), 1.0, 0.0)
     squares = np.ldexp(1.0, -2 * np.arange(_OCTAVES))
     return bound * (_RMS_OF_OCTAVE * math.sqrt(dot(shares, squares)) or 1 / 8)

@@ -153,7 +153,7 @@ class _CoxObjective(Objective):
     def _columns(
         self, frame: Frame, rows: NDArray[np.intp], basis: Array, origin: Array, at: NDArray[np.intp]
     ) -> Array:
-        return basis.T @ (self.design.matrix(frame, rows[at]) - origin)
+        return np.asarray(basis.T @ (self.design.matrix(frame, rows[at]) - origin))
 
 
 def _is_event(analysis: Analysis, query: Cox, frame: Frame) -> NDArray[np.bool_]:

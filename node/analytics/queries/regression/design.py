@@ -232,7 +232,7 @@ def column_values(analysis: Analysis, name: str, frame: Frame, rows: Rows = slic
     """A column as numbers. Its levels must be numbers or logical values if it is categorical."""
     if analysis.is_numeric(name):
         return frame.numbers[name][rows]
-    return np.array(level_numbers(analysis.levels(name)))[frame.codes[name][rows]]
+    return np.asarray(np.array(level_numbers(analysis.levels(name)))[frame.codes[name][rows]])
 
 
 def base_values(analysis: Analysis, variable: Variable, frame: Frame, rows: Rows = slice(None)) -> Array:

@@ -34,7 +34,7 @@ def with_risks(report: Report, result: Result, column: str) -> Report:
     for record in records:
         value, low, high = estimate_cells(record["estimate"], record["ci_low"], record["ci_high"])
         p = BLANK if record["measure"] == "risk" else p_cell(record["p"])
-        names = text_cell(record["name"]), text_cell(record["measure"])
+        names = text_cell(str(record["name"])), text_cell(str(record["measure"]))
         rows.append((*names, value, number_cell(record["std_error"]), low, high, p))
     header = (column, "Measure", "Estimate", "SE", "95% CI low", "95% CI high", "p")
     return report.extended(

@@ -68,9 +68,8 @@ class NegativeBinomial(Family):
 
     def unit_deviance(self, response: Array, means: Array) -> Array:
         log_ratios = np.log(np.where(response > 0, response / means, 1))
-        return 2 * (
-            response * log_ratios - (response + self.theta) * np.log1p((response - means) / (means + self.theta))
-        )
+        log_shifted = np.log1p((response - means) / (means + self.theta))
+        return np.asarray(2 * (response * log_ratios - (response + self.theta) * log_shifted))
 
     def likelihood_constant(self, response: Array, weights: Array) -> float:
         """-2 times the log-likelihood of the saturated model, to which a count of 0 adds nothing."""

@@ -298,7 +298,8 @@ class JobFile(StrictModel):
             raise JobFileError(f"{file}: {NOT_ROBUST}")
         terms = replace(terms, minimum=self._minimum(aggregation, count))
         cost = None if self.privacy is None else self.privacy.cost
-        given = {name: getattr(self, name) for name in FILE_TERMS} | {"server_optimizer": self.aggregation.optimizer}
+        given = {name: getattr(self, name) for name in FILE_TERMS}
+        given["server_optimizer"] = self.aggregation.optimizer
         with _blaming(file):
             given["pooled_metrics"], pooling = resolve_pooling(self.pooled_metrics, terms, secure, protocol)
         options = JobOptions(aggregation, privacy_cost=cost, about=about, **given)

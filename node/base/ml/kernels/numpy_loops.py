@@ -2,7 +2,7 @@
 
 import math
 from functools import cache
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -30,7 +30,7 @@ def quantize(
 ) -> tuple[float, int] | None:
     """Return the peak and the number of clipped values, or None if a change is not finite."""
     with np.errstate(over="ignore", invalid="ignore"):
-        steps = np.subtract(new, base, dtype=np.float32 if in_float32 else np.float64)
+        steps: NDArray[Any] = np.subtract(new, base, dtype=np.float32 if in_float32 else np.float64)
     # NaN propagates to both the minimum and the maximum.
     lowest, highest = float(steps.min()), float(steps.max())
     if not math.isfinite(highest - lowest):
@@ -181,7 +181,7 @@ def _hadamard(rows: NDArray[np.float64]) -> NDArray[np.float64]:
         size = min(_RADIX, shape[1] // done)
         rows = _hadamard_matrix(size) @ rows.reshape(-1, size, done)
         done *= size
-    return rows.reshape(shape)
+    return np.asarray(rows).reshape(shape)
 
 
 @cache

@@ -47,7 +47,7 @@ def _is_reproduced(layer: TrainedStatistics) -> bool:
     with np.errstate(all="ignore"):
         base, trained = np.array(layer.base, np.float32), np.array(layer.trained, np.float32)
         is_paired = base.size == trained.size > 0 and base.size % 2 == 0
-        if not is_paired or not np.isfinite([base, trained]).all() or not 0 <= layer.progress <= 1:
+        if not is_paired or not np.isfinite(np.stack([base, trained])).all() or not 0 <= layer.progress <= 1:
             raise LearnerError("The training process reported invalid BatchNorm statistics.")
         mean, variance = _decoded(trained)
         averaged_mean, averaged_variance = _decoded(_average_alone(base, trained, layer.progress))

@@ -177,7 +177,7 @@ class Series:
 
     def _age_of(self, lead: Lead) -> _Ticks:
         if isinstance(lead, np.ndarray):
-            return np.rint(lead[self._rows] * self._scale)
+            return np.asarray(np.rint(lead[self._rows] * self._scale))
         return 0.0 if lead is None else self._ticks_of(lead)
 
     def _ends(self, age: _Ticks) -> Indices:
@@ -198,7 +198,7 @@ class Series:
 
     def _merged(self, values: Floats, is_code: bool) -> Floats:
         """Sort the values, and give all rows with the same group and time one value."""
-        values = values[self._rows]
+        values = values.take(self._rows)
         if self._is_new_time.all():
             return values
         starts = np.flatnonzero(self._is_new_time)

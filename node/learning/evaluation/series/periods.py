@@ -41,7 +41,7 @@ def rows_since(recipe: Recipe, rows: Rows, since: str) -> Indices:
         raise LearnerError("--since needs a model whose recipe names a `time` column. Remove the earlier rows instead.")
     timeline = times_of(rows)
     if timeline.is_dates:
-        start = Clock.of(recipe, rows.read_as).instants(pa.array([since.strip()]))[0]
+        start = float(Clock.of(recipe, rows.read_as).instants(pa.array([since.strip()]))[0])
         expected = "a local date or time, such as 2024-01-31 or '2024-01-31 14:30'"
     else:
         start = _number(since)
