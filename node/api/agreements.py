@@ -1,5 +1,6 @@
 """Data use agreements between organisations."""
 
+import builtins
 import re
 import time
 from collections.abc import Sequence
@@ -36,7 +37,7 @@ class Agreements:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    async def list(self) -> list[Agreement]:
+    async def list(self) -> builtins.list[Agreement]:
         """List the 200 most recent agreements, newest first."""
         return await self._session.client.query(topics.AGREEMENTS)
 

@@ -1,5 +1,6 @@
 """Data sets in this member's vault (its encrypted store) and on the ledger."""
 
+import builtins
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -446,7 +447,7 @@ class Data:
         return await erase(self._session, name)
 
     # Defined last because it shadows the built-in `list` in the class body.
-    async def list(self) -> list[ListedDataSet]:
+    async def list(self) -> builtins.list[ListedDataSet]:
         """List this member's data sets and the network's most recent ones, with their grants and downloads.
 
         In each entry, `here` lists this member's downloads of the data set.

@@ -1,6 +1,7 @@
 """Training jobs: drafting, proposing, approving, monitoring and stopping."""
 
 import asyncio
+import builtins
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -67,7 +68,7 @@ class Jobs:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    async def list(self) -> list[JobSummary]:
+    async def list(self) -> builtins.list[JobSummary]:
         """List the 200 most recent jobs, newest first."""
         return await self._session.client.jobs()
 

@@ -1,5 +1,6 @@
 """Trained models: inspection, prediction, evaluation, fine-tuning and export."""
 
+import builtins
 import hashlib
 import json
 from collections.abc import Callable, Sequence
@@ -433,7 +434,7 @@ class Models:
         id_, version = await self._find(model)
         return Path(await self._session.client.remove_model(id_, version["training_round"]))
 
-    async def list(self, job: str) -> list[ModelVersion]:
+    async def list(self, job: str) -> builtins.list[ModelVersion]:
         """List the models of a job's most recent rounds, oldest first."""
         return await self._session.client.models(await self._session.find("job", job))
 

@@ -1,5 +1,6 @@
 """Requests for access to data sets, and the owners' decisions."""
 
+import builtins
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -45,7 +46,7 @@ class Requests:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    async def list(self, data: str = "", *, everybody: bool = False) -> list[Request]:
+    async def list(self, data: str = "", *, everybody: bool = False) -> builtins.list[Request]:
         """List recent requests by or to this member, or by `everybody`. `data` filters by data set."""
         org = "" if everybody else self._session.settings.org
         return await self._session.client.query(topics.ACCESS, org=org, data=data)

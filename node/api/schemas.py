@@ -1,5 +1,6 @@
 """Schemas, which define the columns of tables."""
 
+import builtins
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -102,6 +103,6 @@ class Schemas:
         document = await self._session.client.query(topics.SCHEMA, schema=schema)
         return Schema(document["schema"], document["about"], document["registered_ms"], columns_of(document))
 
-    async def list(self, owner: str = "") -> list[dict[str, Any]]:
+    async def list(self, owner: str = "") -> builtins.list[dict[str, Any]]:
         """List schema versions, newest first, or one `owner`'s sorted by name. `columns` is the column count."""
         return await self._session.client.query(topics.SCHEMAS, owner=parse_org(owner) if owner else None)

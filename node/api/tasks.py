@@ -433,7 +433,7 @@ class Tasks:
             )
         return held
 
-    async def list(self) -> list[Task]:
+    async def list(self) -> builtins.list[Task]:
         """List all members' most recent tasks."""
         tasks = await self._session.client.query(topics.TASKS)
         store = self._task_store

@@ -192,8 +192,8 @@ def _tidy_help(command: Any) -> None:
         if getattr(parameter, "is_flag", False):
             parameter.metavar = ""
         elif getattr(parameter, "max", None) == INTEGER_MAX:
-            # Typer has no public way to change this text.
-            parameter._get_number_range_help_str = partial("x>={}".format, parameter.min)
+            # Only the help reads this attribute, so the limit still applies.
+            parameter.max = None
     for subcommand in getattr(command, "commands", {}).values():
         if subcommand is not None:
             _tidy_help(subcommand)

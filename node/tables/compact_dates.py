@@ -93,7 +93,7 @@ def _parse(numbers: Integers) -> tuple[NDArray[np.datetime64], NDArray[np.bool_]
     year, month, day = date // 10**4, date // 100 % 100, date % 100
     hour, minute, second = clock // 10**4, clock // 100 % 100, clock % 100
     months = ((year - 1970) * 12 + month - 1).astype("datetime64[M]")
-    days = months.astype("datetime64[D]") + (day - 1)
+    days = months.astype("datetime64[D]") + (day - 1).astype("timedelta64[D]")
     is_valid &= (month >= 1) & (month <= 12) & (days.astype("datetime64[M]") == months)
     is_valid &= (hour < 24) & (minute < 60) & (second < 60)
-    return days.astype("datetime64[s]") + (hour * 3600 + minute * 60 + second), is_valid
+    return days.astype("datetime64[s]") + (hour * 3600 + minute * 60 + second).astype("timedelta64[s]"), is_valid

@@ -67,7 +67,9 @@ def test_client_requires_the_same_versions_as_the_complete_installation():
 
     assert {*CLIENT["dependencies"], *extras["tables"]} <= set(COMPLETE["dependencies"])
     assert extras["readstat"] == ["lepton-client[tables]", *complete_extras["readstat"]]
-    assert all(CLIENT[key] == COMPLETE[key] for key in ("requires-python", "license", "scripts"))
+    assert all(CLIENT[key] == COMPLETE[key] for key in ("license", "scripts"))
+    # The upper bound is for a library of the daemon.
+    assert CLIENT["requires-python"] == COMPLETE["requires-python"].partition(",")[0]
 
 
 def test_every_package_that_the_client_lacks_is_explained():

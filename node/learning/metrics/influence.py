@@ -36,11 +36,8 @@ def error_terms(recipe: Recipe, outputs: LabelledOutputs, groups: Groups) -> dic
         return classification_terms(labels, predictions, groups)
 
 
-def classification_terms(labels: Floats, probabilities: Floats, groups: Groups) -> dict[str, Floats]:
+def classification_terms(labels: Floats, probabilities: np.ndarray, groups: Groups) -> dict[str, Floats]:
     """The terms for probabilities of class 1, or of shape (rows, classes)."""
-    predicted: np.ndarray
-    confidence: np.ndarray
-    table: np.ndarray
     if probabilities.ndim == 1:
         predicted, classes = (probabilities >= 0.5).astype(np.intp), [1]
         outcomes, confidence = labels == 1, probabilities

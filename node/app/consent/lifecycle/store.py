@@ -137,7 +137,7 @@ class JournalFile:
 
     def copy_into(self, target: sqlite3.Connection) -> None:
         """Copy the existing database with SQLite's backup API. Writers wait meanwhile. Raises `sqlite3.Error` too."""
-        with closing(sqlite3.connect(self._uri, LOCK_WAIT_S, isolation_level=None, uri=True)) as connection:
+        with closing(sqlite3.connect(self._uri, timeout=LOCK_WAIT_S, isolation_level=None, uri=True)) as connection:
             # With the read lock taken here, the wait is limited. `backup` alone would retry forever.
             connection.execute("BEGIN")
             _version_of(connection)
@@ -270,7 +270,7 @@ class JournalFile:
     def _connected(self) -> Iterator[sqlite3.Connection]:
         path = self._folder.permits
         try:
-            with closing(sqlite3.connect(self._uri, LOCK_WAIT_S, isolation_level=None, uri=True)) as connection:
+            with closing(sqlite3.connect(self._uri, timeout=LOCK_WAIT_S, isolation_level=None, uri=True)) as connection:
                 yield connection
         except sqlite3.OperationalError as error:
             raise JournalError(f"cannot use {path} ({error}): check its permissions and the disk's space") from error

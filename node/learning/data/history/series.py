@@ -198,7 +198,7 @@ class Series:
 
     def _merged(self, values: Floats, is_code: bool) -> Floats:
         """Sort the values, and give all rows with the same group and time one value."""
-        values = values.take(self._rows)
+        values = np.asarray(values[self._rows])
         if self._is_new_time.all():
             return values
         starts = np.flatnonzero(self._is_new_time)

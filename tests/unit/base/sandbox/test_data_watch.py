@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from node.base.machine import memory_file
 from node.base.sandbox.data_watch import watch_opens
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs inotify")
@@ -57,7 +58,7 @@ def test_listing_counts_as_opening(data):
 
 
 def test_an_open_of_data_from_the_vault_is_seen():
-    with open(os.memfd_create("rows"), "rb") as file:
+    with open(memory_file("rows"), "rb") as file:
         path = Path(f"/proc/self/fd/{file.fileno()}")
         with watch_opens(path) as is_unopened:
             path.read_bytes()
