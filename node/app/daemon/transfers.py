@@ -217,8 +217,12 @@ class Transfers:
 
 
 def _preference(terms: access.GrantTerms, number: int) -> tuple[bool, ...]:
-    """A grant that no rule can still refuse comes first, and then the one that allows more."""
-    return not terms.needs_ruling(number), Operation.DOWNLOAD in terms.operations, Operation.TRAIN in terms.operations
+    """A grant that no rule can still refuse comes first, and then the one that allows more.
+
+    Among equals, one that names the version comes first: only the owner knows which versions the others cover.
+    """
+    allows = Operation.DOWNLOAD in terms.operations, Operation.TRAIN in terms.operations
+    return not terms.needs_ruling(number), *allows, terms.versions is not None
 
 
 def _not_fetchable(data: str, terms: access.GrantTerms) -> OperatorRefusal:

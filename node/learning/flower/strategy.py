@@ -96,6 +96,8 @@ def _run_of(strategy: Any, start: Any, arguments: tuple[Any, ...], keywords: Con
     given = dict(zip(inherited if is_forwarding else own, arguments, strict=False)) | keywords
     if missing := [name for name in ("grid", "initial_arrays") if name not in given]:
         raise FlowerError(f"{type(strategy).__name__}.start must take `{missing[0]}`, as Flower's Strategy.start does.")
+    if given.get("should_stop") is not None:
+        raise FlowerError("No server calls the ServerApp's should_stop. Remove it, and set `patience` in the job file.")
     rounds = given.get("num_rounds", (inherited | dict(own))["num_rounds"].default)
     return Run(strategy, rounds, runtime.arrays_of(given["initial_arrays"]), False, given)
 
@@ -118,6 +120,8 @@ def _require_default_steps(flow: Any, strategy: Any) -> None:
 def play(run: Run, arrays: Arrays, nodes: Nodes) -> None:
     """Run all rounds against the nodes. It changes the strategy and Flower, so call it in a fork. Raises `Stopped`."""
     del strategies.Strategy.__getattribute__
+    # Flower's own function polls for the replies.
+    strategies.strategy.send_and_receive = lambda grid, messages, timeout: grid.send_and_receive(messages)
     for part in run.parts:
         _prepare(part, nodes)
     if run.is_legacy:

@@ -164,6 +164,13 @@ def test_a_strategy_that_needs_the_real_shapes_gets_them(describe):
     assert describe("initial[0] = np.ones(400_000, 'float32')" + filled(AGGREGATING, body))["strategy"] == "FedAvg"
 
 
+@pytest.mark.tier("ci")
+def test_a_stopping_rule_is_not_ignored(describe):
+    result = describe("start(FedAvg(), should_stop=lambda number, result: number == 2)")
+
+    assert "should_stop. Remove it, and set `patience`" in result["error"]
+
+
 def test_a_plain_strategy_is_not_run_for_every_round(describe):
     assert describe("start(FedAvg(), 100_000)")["rounds"] == 100_000
 

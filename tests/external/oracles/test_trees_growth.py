@@ -103,7 +103,8 @@ def test_raw_weights_match_xgboost(task, scale, outliers):
     "change",
     [
         {},
-        {"categorical": True},
+        # XGBoost orders categories below this weight in another way.
+        {"categorical": True, "min_child_weight": 0.1},
         in_release({"reg_lambda": 50.0}),
         in_release({"gamma": 9.0}),
         in_release({"learning_rate": 0.7, "max_depth": 6, "n_estimators": 5}),
