@@ -17,6 +17,7 @@ from typing import Final
 from node.base.sandbox.bundle import SINGLE_FILE, files_in
 from node.base.sandbox.requirements import require_installed
 from node.base.sandbox.serving import exceeded_limit_mib
+from node.base.sandbox.start_method import fork_by_default
 
 PACKAGE: Final = "program"
 """The module name of a single file, or of a folder whose entry module is `__init__.py`."""
@@ -65,6 +66,7 @@ _current: list[_Unpacked] = []
 
 def run_source(source: str) -> types.ModuleType:
     """Import the program afresh, in place of any earlier one, and return its entry module. Its exceptions propagate."""
+    fork_by_default()
     for name in program_modules():
         del sys.modules[name]
     if _current and _current[0].source != source:

@@ -454,6 +454,7 @@ class _EarlyRequest:
         self._closing = asyncio.ensure_future(self._close())
 
     async def _close(self) -> None:
-        self._first.cancel()
-        await asyncio.wait([self._first])
+        # Never wait if the message has arrived: a cancellation here would leave the response holding its slot.
+        if self._first.cancel():
+            await asyncio.wait([self._first])
         await self._response.aclose()

@@ -12,6 +12,7 @@ from typing import Any, Final
 from node.base.sandbox.crashes import crash_in
 from node.base.sandbox.dataset_cache import temporary_dataset_cache
 from node.base.sandbox.serving import connect, exceeded_limit_mib
+from node.base.sandbox.start_method import fork_by_default
 from node.learning.adapter.results import NETWORK_EVENTS, describe_failure, from_own_code, is_offline_error
 from node.learning.program.errors import ProgramError
 from node.learning.program.seeding import seed_everything
@@ -38,6 +39,7 @@ def main(random_state: Any = None) -> None:
     channels.append(Channel(requests, reply, os.getpid()))
     sys.path.insert(0, str(folder))
     prepare_process()
+    fork_by_default()
     sys.addaudithook(_audit)
     meet_without_port()
     # A random split, or a frozen random layer, must be the same after a restart and in a later job.

@@ -50,6 +50,24 @@ async def test_an_early_request_is_held_until_the_ledger_allows_its_answer():
     assert links.asked == [(ADA, BOB)]
 
 
+async def test_an_early_response_is_closed_without_the_garbage_collector(monkeypatch):
+    links, text, responses = Links("ada", "bob"), Text(b"one"), []
+    links["bob"].serve(Archive([b"one"]).served())
+    fetcher = links["ada"].fetcher
+    fetch = fetcher._transport.fetch
+
+    def keeping(peer, request):
+        responses.append(fetch(peer, request))
+        return responses[-1]
+
+    monkeypatch.setattr(fetcher._transport, "fetch", keeping)
+    fetcher.ask_early(BOB, text.request(0, 1))
+
+    await fetcher.fetch(Search(text, lambda: [BOB], one_by_one=True))
+
+    assert [response.ag_frame for response in responses] == [None]
+
+
 async def test_an_early_request_that_failed_is_made_again_when_it_is_time():
     links, text = Links("ada", "bob"), Text(b"one")
     links["ada"].fetcher.ask_early(BOB, text.request(0, 1))
