@@ -50,8 +50,16 @@ async def test_an_early_request_is_held_until_the_ledger_allows_its_answer():
     assert links.asked == [(ADA, BOB)]
 
 
+class CancelledOnArrival(Text):
+    """Like the last share that a round needs, its arrival cancels the work that fetches it."""
+
+    async def take(self, index, message):
+        asyncio.get_running_loop().call_soon(asyncio.current_task().cancel)
+        return await super().take(index, message)
+
+
 async def test_an_early_response_is_closed_without_the_garbage_collector(monkeypatch):
-    links, text, responses = Links("ada", "bob"), Text(b"one"), []
+    links, text, responses = Links("ada", "bob"), CancelledOnArrival(b"one"), []
     links["bob"].serve(Archive([b"one"]).served())
     fetcher = links["ada"].fetcher
     fetch = fetcher._transport.fetch
