@@ -102,7 +102,7 @@ class Audit:
         """Return what was done, by whom, when, and who approved it.
 
         Args:
-            data: A data set with those that are derived from it, or the name of a file that was approved or uploaded.
+            data: A data set with its derivatives and copies, or the name of a file that was approved or uploaded.
             person: Only what this person did, asked for or approved.
             org: Only what concerns this organisation.
             since: The start, as an ISO 8601 date or time, in UTC by default.
@@ -173,7 +173,7 @@ class Audit:
             report = Report(self._folder, self._session.settings.org_id, ledger)
             if wanted.data:
                 try:
-                    wanted = wanted.with_descendants(journal_of(self._folder).read().lineage)
+                    wanted = wanted.with_descendants(self._folder, journal_of(self._folder).read().lineage)
                 except OSError as error:
                     report.notes.append(f"The uses of data sets derived from {wanted.data} are missing: {error}")
             name = self._session.full_name(wanted.data)

@@ -25,7 +25,7 @@ from node.app.consent.datasets.permit_status import permit_status
 from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.coverage import awaited_version
-from node.app.consent.entries.grant_terms import effective_permit
+from node.app.consent.entries.grant_terms import effective_permit, permitted_terms
 from node.app.consent.entries.sharing_review import claim_reviews
 from node.app.consent.entries.shown import Shown
 from node.app.consent.kinds.registry import KINDS
@@ -274,9 +274,17 @@ class Permits:
         details = await self.show(permit)
         if (details["kind"], details["state"]) != ("grant", "active"):
             return number
-        _require_role(Name(Kind.GRANT, details["id"]))
-        (usable,) = await usable_numbers(self._session, details["data"][0], [number], OrgId(details["recipients"][0]))
+        name = Name(Kind.GRANT, details["id"])
+        _require_role(name)
+        data, recipient = details["data"][0], OrgId(details["recipients"][0])
+        is_limited = await run_in_thread(lambda: self._names_versions(name))
+        (usable,) = await usable_numbers(self._session, data, [number], recipient, is_limited=is_limited)
         return usable
+
+    def _names_versions(self, name: Name) -> bool:
+        with self._view() as view:
+            grant = view.shown.journal.permit(name)
+            return grant is not None and permitted_terms(view.shown.journal, grant).versions is not None
 
     @contextmanager
     def _view(self) -> Iterator[_View]:

@@ -205,7 +205,7 @@ def test_a_job_gives_the_same_model_as_clean_files(net, clean, mixed, tools):
 
 def test_a_regression_equals_that_of_clean_files_and_an_independent_fit(net, clean, mixed):
     rows = [row for table in TABLES.values() for row in zip(*table.values(), strict=True) if None not in row]
-    oracle = LogisticRegression(C=np.inf, solver="newton-cholesky", tol=1e-12).fit(
+    oracle = LogisticRegression(alpha=0, solver="newton-cholesky", tol=1e-12).fit(
         [(age, sex == "M", cholesterol, glucose) for age, sex, cholesterol, glucose, _ in rows],
         [row[-1] for row in rows],
     )

@@ -136,7 +136,7 @@ def test_survival_queries_equal_those_of_the_pooled_rows(net):
 
 def test_a_regression_survives_a_killed_daemon_and_its_saved_page_verifies(net, tools):
     complete = [row for rows in ROWS.values() for row in rows if row[3] != ""]
-    oracle = LogisticRegression(C=np.inf, solver="newton-cholesky", tol=1e-12).fit(
+    oracle = LogisticRegression(alpha=0, solver="newton-cholesky", tol=1e-12).fit(
         [(row[0], row[1] == "M", np.log(row[3])) for row in complete], [row[4] for row in complete]
     )
 

@@ -290,3 +290,36 @@ async def test_any_replacement_is_granted_by_accepting_that_it_shows_who_left(tm
         assert await book.served(grant) == [3, 5]
         assert await book.rows(4) == ["2,50"]
         assert await book.rows(0) == ["4,70"]
+
+
+async def test_replacement_of_a_copy_shows_who_left_too(tmp_path):
+    async with book_of_west(tmp_path) as book:
+        await book.add("id,age\n1,40\n2,50\n")
+        await book.add("id,age\n1,40\n2,50\n", name="copy")
+        await book.by_request()
+        await fetched(book.net.cluster["north"], BOOK)
+        await book.west.data.exclude("book", column="id", ids=["1"])
+        await book.net.cluster.until_height(book.net.west.height)
+        request = await book.ask(data="west/copy")
+
+        with pytest.raises(FindingError, match="north has fetched version 1 of west/book"):
+            await book.west.requests.grant(request.hex())
+        await book.settled(book.west.requests.grant(request.hex(), accept=["shows-who-left"]))
+        await fetched(book.net.cluster["north"], "west/copy")
+
+        trail = await book.west.audit.trail(data="book")
+        assert {use["data"]: use["fetches"] for use in trail["summary"]} == {BOOK: 1, "west/copy": 1}
+
+
+async def test_grant_of_named_versions_publishes_no_replacement(tmp_path):
+    async with book_of_west(tmp_path) as book:
+        await book.add("id,age\n1,40\n2,50\n")
+        await book.add("id,age\n3,60\n4,70\n")
+        grant = await book.ask()
+        await book.settled(book.west.requests.grant(grant.hex(), versions=[1]))
+        await book.west.data.exclude("book", column="id", ids=["1"])
+
+        with pytest.raises(InvalidArgument, match="north must request the replacement"):
+            await book.west.permits.confirm(grant.hex(), version=1)
+
+        assert sharing.data_set(view(book.net.west.up.store.state, sharing.NAME), BOOK).number == 2

@@ -247,7 +247,7 @@ def collect(batch):
 gc.disable()
 with lepton.testing.Network(sys.argv[1], members=1):
     pass
-print(list(DataLoader([1, 2], num_workers=1, collate_fn=collect, timeout=60)))
+print(list(DataLoader([1, 2], num_workers=1, collate_fn=collect, timeout=60, multiprocessing_context="fork")))
 """
 
 

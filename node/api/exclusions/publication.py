@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from node.api.errors import InvalidArgument
 from node.api.exclusions.filtering import stored_content, stored_table
 from node.api.oversight.stopping import shown_to
 from node.api.session import Question, Session, run_in_thread
@@ -32,10 +33,17 @@ class _Successor:
     findings: tuple[str, ...]
 
 
-async def usable_numbers(session: Session, data: str, numbers: Sequence[int], recipient: OrgId) -> list[int]:
-    """The ledger's numbers, with its replacement in place of each retired version. That may ask, and publish."""
+async def usable_numbers(
+    session: Session, data: str, numbers: Sequence[int], recipient: OrgId, *, is_limited: bool = False
+) -> list[int]:
+    """The ledger's numbers, with its replacement in place of each retired version. That may ask, and publish.
+
+    `is_limited` is for a grant in force that names its versions, and so could not cover a new number.
+    """
     successors = await run_in_thread(lambda: _successors(session, data, numbers, recipient))
     unpublished = {number: each for number, each in successors.items() if each.number is None}
+    if unpublished and is_limited:
+        raise InvalidArgument(f"the grant names its versions, so {recipient} must request the replacement")
     if unpublished:
         rows = (("data", data), ("replacements of versions", ", ".join(map(str, unpublished))))
         notes = tuple(finding for each in unpublished.values() for finding in each.findings)

@@ -13,12 +13,15 @@ from typing import Any, Final, TypedDict
 
 from node.app.admin.audit_report import Record
 from node.app.consent.datasets.data_import import without_fingerprint
+from node.app.consent.datasets.whereabouts import copied_to
 from node.app.consent.lifecycle.audit_facts import FETCH_REQUESTED, FETCHED
 from node.app.folder.data_links import IMPORT_FOLDER
+from node.app.folder.settings import Folder
 from node.app.text.query_text import query_text
 from node.app.text.timestamps import iso
 from node.base.table_formats import table_stem
 from node.base.text import is_text
+from node.base.types import OrgId
 from node.core.permits.lineage import Lineage
 
 USES: Final = {
@@ -142,11 +145,14 @@ class Filter:
             return False
         return not self.data or self.names_data(record)
 
-    def with_descendants(self, lineage: Lineage) -> Filter:
-        """The filter that also matches the data sets that are derived from `data`."""
+    def with_descendants(self, folder: Folder, lineage: Lineage) -> Filter:
+        """The filter that also matches the data sets that are derived or copied from `data`."""
         sources = {each.data for derived in lineage.derived() for each in lineage.ancestors(derived)}
         named = [source for source in sources if _is_named(source, self.data, self.own)]
-        return replace(self, descendants=tuple(lineage.descendants(named)))
+        derived = lineage.descendants(named)
+        name = self.data if "/" in self.data else f"{self.own}/{self.data}"
+        copies = copied_to(folder, OrgId(self.own), lineage, [name, *derived])
+        return replace(self, descendants=(*derived, *sorted(copies)))
 
     def names_person(self, record: Record) -> bool:
         """Whether the record involves `person`."""

@@ -9,6 +9,7 @@ from node.api.oversight.permit_notes import consequences
 from node.api.oversight.permit_text import Row, limits_text, one_line, summary_of, summary_rows, term_rows
 from node.api.oversight.signing_off import sign
 from node.api.session import Question
+from node.app.consent.entries.scopes import covered_columns
 from node.app.consent.entries.sharing_review import SharingReview
 from node.app.consent.lifecycle.overview import Item, label_of, stop_of
 from node.app.consent.lifecycle.reach import Reach
@@ -103,6 +104,9 @@ def prepare(
     if version is not None:
         later = "" if reviews[0].scope.last is not None else ", and later ones with no further column"
         rows.append(("extension", f"It will also cover version {version}{later}."))
+        known = covered_columns(journal, permit.name, reviews[0].data)
+        if known is not None and (further := [name for name in reviews[0].scope.columns or () if name not in known]):
+            rows.append(("further columns", one_line(", ".join(further))))
     rows += [(f"columns of {review.data}", one_line(review.columns_text)) for review in reviews]
     brought = {entry.name: entry for entry in entries if isinstance(entry, Permit)}
     for name in permit.requires:

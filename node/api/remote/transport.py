@@ -19,7 +19,7 @@ _ADVICE: Final = "Set HTTPS_PROXY to an http://, https:// or socks5:// address, 
 
 
 class _SocksTransport(httpx2.AsyncHTTPTransport):
-    """After a failed handshake, httpx2 leaves the socket open, and lets the errors of its SOCKS library through."""
+    """After a failed handshake, httpx2 leaves the socket open, and doesn't say what was malformed."""
 
     async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
         from socksio import SOCKSError
@@ -32,12 +32,11 @@ class _SocksTransport(httpx2.AsyncHTTPTransport):
                 stream = info["stream"]
             elif event.endswith("setup_socks5_connection.failed"):
                 await stream.aclose()
+                if isinstance(info["exception"].__cause__, SOCKSError):
+                    raise httpx2.ProxyError("its proxy did not reply as a SOCKS5 proxy does")
 
         request.extensions["trace"] = close_after_failed_handshake
-        try:
-            return await super().handle_async_request(request)
-        except SOCKSError as error:
-            raise httpx2.ProxyError("its proxy did not reply as a SOCKS5 proxy does") from error
+        return await super().handle_async_request(request)
 
 
 def transport_for(login: Login) -> httpx2.AsyncHTTPTransport:

@@ -187,12 +187,11 @@ class Transfers:
         return max(covered, default=0) or newest
 
     def _alternative(self, data: str, refused: int) -> str:
-        """What to append to the owner's refusal of a version; empty if the ledger shows no other."""
+        """What to append to the owner's refusal of a version that the grant doesn't cover."""
         known = {number for grant in self._fetchable(data) for number in known_versions(self._state, grant)}
         known.discard(refused)
-        if not known:
-            return ""
-        return f". You have a grant for version {max(known)}"
+        advice = f". {data_owner(data)} can also extend the grant"
+        return f"{advice}. You have a grant for version {max(known)}" if known else advice
 
     def _successor(self, data: str, retired: int) -> str:
         """What to append to the owner's refusal of a retired version. Its text is fixed, because peers match it."""

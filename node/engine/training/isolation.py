@@ -2,14 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import partial
-from typing import TypeVarTuple
 
 from node.base.types import Digest
 from node.engine.containment import Attempt, contain_errors
-
-Ts = TypeVarTuple("Ts")
 
 
 class JobTasks:
@@ -20,7 +17,7 @@ class JobTasks:
         self.group: asyncio.TaskGroup | None = None
         """The engine's task group, while it runs."""
 
-    def spawn(self, job_id: Digest, run: Callable[[*Ts], Awaitable[None]], *args: *Ts) -> asyncio.Task[None]:
+    def spawn[*Ts](self, job_id: Digest, run: Callable[[*Ts], Awaitable[None]], *args: *Ts) -> asyncio.Task[None]:
         """Run a coroutine in its own task. If it raises, the job is abandoned."""
 
         async def run_isolated() -> None:
@@ -28,8 +25,16 @@ class JobTasks:
                 await run(*args)
 
         assert self.group is not None, "tasks are spawned only while `run` is active"
-        return self.group.create_task(run_isolated())
+        task = self.group.create_task(run_isolated())
+        task.add_done_callback(_drop_cancellation)
+        return task
 
     def isolate_errors(self, job_id: Digest) -> AbstractContextManager[Attempt]:
         """Pass an error to `on_error` and suppress it, unless the disk has failed."""
         return contain_errors(partial(self._on_error, job_id))
+
+
+def _drop_cancellation(task: asyncio.Task[None]) -> None:
+    """Until it is read, a task keeps its `CancelledError`, whose traceback refers to the task and to the job's data."""
+    with suppress(asyncio.CancelledError):
+        task.exception()

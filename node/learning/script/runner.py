@@ -1,5 +1,8 @@
 """Runs a script as `python SCRIPT ARGUMENT...` would, connected to the process that started this one."""
 
+import atexit
+import gc
+import io
 import os
 import random
 import runpy
@@ -48,7 +51,7 @@ def main(random_state: Any = None) -> None:
         random.setstate(random_state)
     try:
         with temporary_dataset_cache(os.environ[DATA_VARIABLE]):
-            runpy.run_path(sys.argv[0], run_name="__main__")
+            _run(sys.argv[0])
     except Exception as error:
         reason = _reason(error, folder)
         # A draft tries such a script again as a rank.
@@ -58,6 +61,23 @@ def main(random_state: Any = None) -> None:
         reply({"kind": "error", "reason": reason[:4000], "crash": crash}, [])
         # The script's other threads must not keep the process alive.
         os._exit(1)
+
+
+def _run(script: str) -> None:
+    # The script's threads and exit handlers may write after its last line.
+    atexit.register(_flush_open_files)
+    try:
+        runpy.run_path(script, run_name="__main__")
+    finally:
+        _flush_open_files()
+
+
+def _flush_open_files() -> None:
+    """The garbage collector may close a file's descriptor before its buffer, which loses what was written."""
+    for file in gc.get_objects():
+        if type(file) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
+            with suppress(OSError, ValueError):
+                file.flush()
 
 
 def _audit(event: str, arguments: Any) -> None:

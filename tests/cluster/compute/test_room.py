@@ -34,7 +34,8 @@ async def test_an_urgent_range_gets_the_next_free_place():
 
     async def use(name, work):
         async with room.place(work):
-            await asyncio.to_thread(served.append, name)
+            served.append(name)
+            await asyncio.sleep(0)
 
     await asyncio.gather(use("first", WORK), use("second", WORK), use("urgent", replace(WORK, is_urgent=True)))
 

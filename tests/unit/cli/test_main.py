@@ -108,7 +108,7 @@ def test_every_whole_number_that_a_command_takes_has_a_range():
         f"{name} {parameter.name}"
         for name, command in commands("lepton", get_command(lepton))
         for parameter in command.params
-        if parameter.type_descriptor.annotation is int and parameter.max is None
+        if parameter.type_descriptor.annotation is int and parameter.type_descriptor.parameter_info.max is None
     ]
 
     assert unbounded == []

@@ -17,6 +17,7 @@ from node.app.folder.vaults import write_private
 from node.base.codec import decode
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Permit
+from node.core.permits.lineage import Lineage
 from node.edge.vault.derivations import DerivedMarks
 from node.edge.vault.records import Records
 from node.engine.tasks.store import TaskStore
@@ -75,7 +76,7 @@ class Whereabouts:
 
 def whereabouts(folder: Folder, shown: Shown, named: Collection[str]) -> Whereabouts:
     """An unreadable vault or a forged ledger makes the answer shorter, because it must not prevent a stop."""
-    ancestors = _ancestors(folder, shown)
+    ancestors = _ancestors(folder, shown.org, shown.journal.lineage)
     descendants = _descendants(ancestors, named)
     family = {*named, *descendants}
     copies = _copies(_contents(folder, shown.org), ancestors, family)
@@ -93,13 +94,17 @@ def whereabouts(folder: Folder, shown: Shown, named: Collection[str]) -> Whereab
     )
 
 
-def _ancestors(folder: Folder, shown: Shown) -> dict[str, set[str]]:
-    lineage = shown.journal.lineage
+def copied_to(folder: Folder, org: OrgId, lineage: Lineage, family: Collection[str]) -> set[str]:
+    """The other data sets that have a version of one of these, and their descendants."""
+    return _copies(_contents(folder, org), _ancestors(folder, org, lineage), set(family))
+
+
+def _ancestors(folder: Folder, org: OrgId, lineage: Lineage) -> dict[str, set[str]]:
     ancestors = {data: {each.data for each in lineage.ancestors(data)} for data in lineage.derived()}
     # A journal from a backup lacks the newer ones.
     with suppress(OSError):
         for name, marked in DerivedMarks(folder.vault, write_private).ancestors().items():
-            ancestors.setdefault(f"{shown.org}/{name}", marked)
+            ancestors.setdefault(f"{org}/{name}", marked)
     return ancestors
 
 

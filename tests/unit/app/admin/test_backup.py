@@ -365,7 +365,7 @@ def test_a_chain_is_read_from_a_disk_that_takes_no_write() -> None:
         root.chmod(0o555)
         # Root may write anywhere. Imported before: the other user may not be let in where this project lies.
         asked = (
-            "import os\n"
+            "import os, urllib.request\n"
             "from pathlib import Path\n"
             "from node.edge.storage import SqliteReader\n"
             "if os.geteuid() == 0: os.setgid(65534); os.setuid(65534)\n"

@@ -26,6 +26,7 @@ from blake3 import blake3
 from botocore.loaders import JSONFileLoader
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from moto.core import DEFAULT_ACCOUNT_ID
+from moto.core.utils import get_service_model
 from moto.s3.models import s3_backends
 from moto.server import ThreadedMotoServer
 from s3fs import S3FileSystem
@@ -193,6 +194,8 @@ def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[S3]:
     }.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(fsspec.config, "conf", {})
+    # A client changes the cached model, so the server loads its own first.
+    get_service_model("s3")
     monkeypatch.setattr(JSONFileLoader, "load_file", staticmethod(read_service_file))
     monkeypatch.setattr(remote, "DELAY_S_FIRST", 0.01)
     S3FileSystem.clear_instance_cache()

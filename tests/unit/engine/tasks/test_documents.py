@@ -83,7 +83,8 @@ KEYS = b"".join(b'"%d":0,' % number for number in range(40_000))
         (results_of_many, b'{"items":[', b"0,", b"0]}", DOCUMENT_BYTES_MAX, 4),
         in_release(results_of_many, b'{"items":[{"seconds":1,"value":[', b"0,", b"0]}]}", DOCUMENT_BYTES_MAX, 24),
         (results_of_many, b'{"items":[{"seconds":1,"value":"', b"a", b'"}]}', DOCUMENT_BYTES_MAX, 64),
-        (results_of_many, b'{"items":', b"[", b"}", DOCUMENT_BYTES_MAX, 1),
+        # Python's parser nests until the thread's stack is full.
+        (results_of_many, b'{"items":', b"[", b"}", DOCUMENT_BYTES_MAX, 4),
         (results_of_many, b'{"other":[', b"0,", b"0]}", DOCUMENT_BYTES_MAX, 1),
         (results_of_many, b'{"items":', b" ", b"[]}", DOCUMENT_BYTES_MAX, 1),
         (results_of_one, b'{"items":[{' + KEYS, b" ", b'"seconds":1}]}', 512 << 10, 16),

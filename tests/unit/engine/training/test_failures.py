@@ -49,7 +49,7 @@ async def test_an_offline_member_is_not_failing(tmp_path):
         await world.until(lambda job: job.training_round == 1)
         await world.members[world.orgs[1]].stop()
 
-        await world.until(lambda job: world.orgs[1] in job.absent)
+        await world.until(lambda job: set(job.absent) == set(world.orgs[:2]))
 
         engine = world.members[world.orgs[2]].engine
         assert engine.failures.of(world.job) == world.orgs[:1]

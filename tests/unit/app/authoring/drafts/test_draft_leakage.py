@@ -28,7 +28,9 @@ def patients():
             "stage": generator.choice(["I", "II", "III"], ROWS),
             "smoker": generator.random(ROWS) < 0.3,
             "status": np.where(died, "Dead", "Alive"),
-            "death_date": pa.array(np.datetime64("2020-01-01") + generator.integers(0, 900, ROWS), mask=~died),
+            "death_date": pa.array(
+                np.datetime64("2020-01-01") + generator.integers(0, 900, ROWS).astype("m8[D]"), mask=~died
+            ),
             "follow_up_days": (months * 30.4).round(),
             "months": months,
             "died": died.astype(int),
