@@ -210,7 +210,7 @@ async def may_train(net, name):
     return receipt.accepted
 
 
-@pytest.mark.parametrize("protocol", [1, 2])
+@pytest.mark.parametrize("protocol", [in_release(1), 2])
 async def test_keys_chunks_and_training_follow_the_grant(protocol, temporary):
     remote = ("evaluate", "statistics", "compute")
     async with network(protocol, temporary) as net:

@@ -135,7 +135,7 @@ async def test_a_query_that_pays_less_than_it_spends_is_neither_approved_nor_com
         assert (draws, spent(net)) == ([], 1)
 
 
-@pytest.mark.parametrize("owners", [2, 3], ids=["unmasked", "masked"])
+@pytest.mark.parametrize("owners", [pytest.param(2, marks=pytest.mark.tier("release")), 3], ids=["unmasked", "masked"])
 async def test_a_site_sends_one_message_for_a_charge_across_restarts_and_restores(tmp_path, owners):
     commit = "commit-from" if owners == 2 else "commit-masked"
     async with study_cluster(owners, protocol=4) as net:

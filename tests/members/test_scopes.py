@@ -18,6 +18,7 @@ from node.ledger.contracts.contract import view
 from tests.tools.forged_sharing import owner, rule_set
 from tests.tools.sharing import fetched, held_vault, use_held_keys
 from tests.tools.tracking import RECIPE
+from tests.tools.variants import sample
 
 BOOK, CARE = "west/book", "direct care"
 NAMED = "age,ill,name\n40,1,Smith\n50,0,Jones\n"
@@ -103,7 +104,7 @@ async def book_of_west(folder, **options):
             yield Book(net, west, north, folder)
 
 
-@pytest.mark.parametrize("way", ["request", "authorization", "signature", "rule"])
+@pytest.mark.parametrize("way", sample(["request", "authorization", "signature", "rule"], "rule"))
 async def test_permit_covers_no_further_column(tmp_path, way):
     async with book_of_west(tmp_path, protocol=7) as book:
         await book.add(NAMED)

@@ -257,7 +257,7 @@ def served(monkeypatch):
     return kinds
 
 
-QUICK = {study: (0, 1), trees: (0, 1), granted_task: (0,), agreed_task: (1,), download: (0, 1), deleted_data: (0,)}
+QUICK = {study: (1,), trees: (0,), granted_task: (0,), agreed_task: (1,), download: (1,), deleted_data: (0,)}
 """The seeds that run in CI. With an odd seed, the daemon is stopped at the withdrawal."""
 
 

@@ -101,7 +101,8 @@ SCENARIOS = [
 ]
 
 
-@pytest.mark.parametrize("scenario", sample(SCENARIOS, pass_through_every_status))
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("scenario", SCENARIOS)
 def test_exits_and_permit_list_follow_the_status_of_the_data(scenario, tmp_path):
     async def steps(search):
         search.world.keeps_trail = False
@@ -128,7 +129,8 @@ def test_search_finds_a_leak_if_the_gate_lacks_a_check(bug, tmp_path_factory):
         search()
 
 
-@pytest.mark.parametrize("seed", sample(range(1, 11), 2))
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("seed", range(1, 11))
 def test_rule_grants_only_under_an_agreement_in_force(seed, tmp_path):
     reached = run(Agreements, seed, tmp_path, STEPS)
 
@@ -165,13 +167,15 @@ async def exclude_from_two_months_and_restore(search):
     await search.theme.catch_up()
 
 
+@pytest.mark.tier("release")
 def test_opt_outs_in_two_months_survive_a_restore_and_lose_no_row(tmp_path):
     reached = run(Months, 1, tmp_path, exclude_from_two_months_and_restore)
 
     assert {"filtered earlier", "filtered latest", "erased version", "copy", "restore"} <= reached.keys()
 
 
-@pytest.mark.parametrize("bug", sample(LOSSES, "earlier-month-is-not-replaced"))
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("bug", LOSSES)
 def test_search_finds_rows_that_an_opt_out_has_lost(bug, tmp_path):
     with rewritten(*LOSSES[bug]).applied(), pytest.raises(Loss):
         run(Months, 1, tmp_path, exclude_from_two_months_and_restore)

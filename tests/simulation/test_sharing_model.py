@@ -11,7 +11,6 @@ from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.ledger.contracts.access import GrantTerms, validation
 from tests.tools.mutation import rewritten
 from tests.tools.sharing_model.run import Discrepancy, run
-from tests.tools.variants import sample
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the virtual clock reads /proc")
 
@@ -53,7 +52,8 @@ def test_members_agree_with_the_reference_for_more_seeds(protocol, seed, tmp_pat
     assert any(situation.startswith("fetch") for situation, _ in reached)
 
 
-@pytest.mark.parametrize("bug", sample(BUGS, "rule-covers-all-versions"))
+@pytest.mark.tier("release")
+@pytest.mark.parametrize("bug", BUGS)
 def test_comparison_finds_a_seeded_bug(bug, tmp_path):
     function, old, new, first_seed = BUGS[bug]
 
