@@ -446,7 +446,6 @@ class Data:
 
         return await erase(self._session, name)
 
-    # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> builtins.list[ListedDataSet]:
         """List this member's data sets and the network's most recent ones, with their grants and downloads.
 

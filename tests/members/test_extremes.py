@@ -31,8 +31,9 @@ from node.testing.cluster import Cluster
 from tests.tools.extremes import ExtremeMember
 from tests.tools.proposals import proposal
 from tests.tools.unmasked import approve_unmasked
+from tests.tools.variants import in_release
 
-pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
+pytestmark = pytest.mark.usefixtures("forked_programs")
 
 HONEST, EXTREME = ("ada", "bob", "cid"), "mal"
 HOUR_MS = 3_600_000
@@ -124,7 +125,9 @@ def read_everything(member):
     json.dumps([backend.status(), jobs, models, [backend.read(topic, {}) for topic in topics]], allow_nan=False)
 
 
-@pytest.mark.parametrize(("version", "waves"), [(protocol.FIRST, 3), (protocol.LATEST, 3)])
+@pytest.mark.parametrize(
+    ("version", "waves"), [in_release(protocol.FIRST, 3), in_release(protocol.LATEST, 3), (protocol.LATEST, 1)]
+)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("EXTREME_SEEDS", "1"))))
 async def test_extreme_transactions_cause_no_unexpected_error(seed, version, waves):
     settings = {"learning": {"unconfined": True, "threads": 1}}

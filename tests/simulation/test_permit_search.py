@@ -101,8 +101,7 @@ SCENARIOS = [
 ]
 
 
-@pytest.mark.tier("release")
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize("scenario", sample(SCENARIOS, pass_through_every_status))
 def test_exits_and_permit_list_follow_the_status_of_the_data(scenario, tmp_path):
     async def steps(search):
         search.world.keeps_trail = False
@@ -129,8 +128,7 @@ def test_search_finds_a_leak_if_the_gate_lacks_a_check(bug, tmp_path_factory):
         search()
 
 
-@pytest.mark.tier("release")
-@pytest.mark.parametrize("seed", range(1, 11))
+@pytest.mark.parametrize("seed", sample(range(1, 11), 2))
 def test_rule_grants_only_under_an_agreement_in_force(seed, tmp_path):
     reached = run(Agreements, seed, tmp_path, STEPS)
 
@@ -167,7 +165,6 @@ async def exclude_from_two_months_and_restore(search):
     await search.theme.catch_up()
 
 
-@pytest.mark.tier("release")
 def test_opt_outs_in_two_months_survive_a_restore_and_lose_no_row(tmp_path):
     reached = run(Months, 1, tmp_path, exclude_from_two_months_and_restore)
 

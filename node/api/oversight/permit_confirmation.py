@@ -105,7 +105,9 @@ def prepare(
         later = "" if reviews[0].scope.last is not None else ", and later ones with no further column"
         rows.append(("extension", f"It will also cover version {version}{later}."))
         known = covered_columns(journal, permit.name, reviews[0].data)
-        if known is not None and (further := [name for name in reviews[0].scope.columns or () if name not in known]):
+        reviewed = reviews[0].scope.columns or ()
+        further = [] if known is None else [name for name in reviewed if name not in known]
+        if further:
             rows.append(("further columns", one_line(", ".join(further))))
     rows += [(f"columns of {review.data}", one_line(review.columns_text)) for review in reviews]
     brought = {entry.name: entry for entry in entries if isinstance(entry, Permit)}

@@ -5,6 +5,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from node.base.finished_tasks import error_of
 from node.base.ports import LinkError, Members
 from node.edge.transport.claims import claim
 from node.edge.transport.credentials import Identity, TlsKey, channel_credentials, channel_options
@@ -25,7 +26,7 @@ from node.edge.transport.limits import (
 from node.edge.transport.probe import probe_tcp
 from node.edge.transport.report import RefusalReport
 from node.edge.transport.router import Router
-from node.edge.transport.session import Link, Session, error_of, settle, strip_traceback
+from node.edge.transport.session import Link, Session, settle, strip_traceback
 from node.edge.transport.stream import SERVICE, FrameStream, check_hello, hello_frame
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Never
 
 from node._proto.link_pb2 import Frame
+from node.base.finished_tasks import error_of
 from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.transport.limits import ACK_VERSION, DRAIN_CHECK_S, DRAIN_CHECKS_MAX
@@ -141,14 +142,3 @@ def strip_traceback(error: LinkError) -> LinkError:
     """
     error.__cause__ = error.__context__ = None
     return error.with_traceback(None)
-
-
-def error_of(task: asyncio.Task[Any]) -> BaseException | None:
-    """Return a finished task's exception, or None if it returned or was cancelled.
-
-    Call this for cancelled tasks too: until then, a task keeps its traceback, and with it its call and channel.
-    """
-    try:
-        return task.exception()
-    except asyncio.CancelledError:
-        return None

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from node.base.finished_tasks import error_of
 from node.base.ports import BulkServer, LinkError, Members, OnLink, OnMessage
 from node.base.types import Digest, OrgId
 from node.edge.transport.bulk import BulkSession
@@ -29,7 +30,7 @@ from node.edge.transport.proxy import Proxy
 from node.edge.transport.report import OnRefused, Purpose, RefusalKind, RefusalReport, Traffic, wall_ms
 from node.edge.transport.router import Router
 from node.edge.transport.server import LinkServer
-from node.edge.transport.session import Link, error_of
+from node.edge.transport.session import Link
 from node.edge.transport.stream import FrameStream
 from node.edge.transport.versions import Versions
 

@@ -2,9 +2,10 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from functools import partial
 
+from node.base.finished_tasks import error_of
 from node.base.types import Digest
 from node.engine.containment import Attempt, contain_errors
 
@@ -26,15 +27,10 @@ class JobTasks:
 
         assert self.group is not None, "tasks are spawned only while `run` is active"
         task = self.group.create_task(run_isolated())
-        task.add_done_callback(_drop_cancellation)
+        # Otherwise a cancelled task would keep the job's data until the garbage collector runs.
+        task.add_done_callback(error_of)
         return task
 
     def isolate_errors(self, job_id: Digest) -> AbstractContextManager[Attempt]:
         """Pass an error to `on_error` and suppress it, unless the disk has failed."""
         return contain_errors(partial(self._on_error, job_id))
-
-
-def _drop_cancellation(task: asyncio.Task[None]) -> None:
-    """Until it is read, a task keeps its `CancelledError`, whose traceback refers to the task and to the job's data."""
-    with suppress(asyncio.CancelledError):
-        task.exception()

@@ -15,7 +15,8 @@ from node.app.practice.processes import ProcessCluster
 from node.edge.storage.genesis import read_genesis
 from tests.members.test_private_clients import private_study
 from tests.tools.remote_user import token_of
-from tests.tools.variants import in_release
+
+pytestmark = pytest.mark.tier("release")
 
 HERE = Path(__file__).parent
 SITES = ("m1", "m2", "m3", "m4")
@@ -66,7 +67,7 @@ async def until_height(cluster, height):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("tables", [["udca"], in_release(list(DERIVED))], ids=["udca", "all"])
+@pytest.mark.parametrize("tables", [["udca"], list(DERIVED)], ids=["udca", "all"])
 async def test_results_equal_those_of_r_on_the_pooled_rows(cluster, rscript, tmp_path, tables):
     await rscript("-e", f"source('{HERE / 'tables.R'}'); write_tables()")
     for table in tables:
@@ -84,7 +85,6 @@ async def test_results_equal_those_of_r_on_the_pooled_rows(cluster, rscript, tmp
     assert verify_page(tmp_path / "fit.html", read_genesis(folder.genesis)).result["rows"] == 2982
 
 
-@pytest.mark.tier("release")
 @pytest.mark.timeout(600)
 async def test_the_habits_of_r_users_give_the_results_of_r(cluster, rscript, tmp_path):
     await rscript("-e", f"source('{HERE / 'tables.R'}'); write_tables()")
@@ -96,7 +96,6 @@ async def test_the_habits_of_r_users_give_the_results_of_r(cluster, rscript, tmp
     await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, LEPTON_TOKEN=token)
 
 
-@pytest.mark.tier("release")
 @pytest.mark.timeout(600)
 async def test_a_propensity_analysis_equals_that_of_r(cluster, rscript, tmp_path):
     await rscript("-e", f"source('{HERE / 'tables.R'}'); write_tables()")
@@ -111,7 +110,6 @@ async def test_a_propensity_analysis_equals_that_of_r(cluster, rscript, tmp_path
         assert verify_page(tmp_path / name, read_genesis(folder.genesis)).result["rows"] == 2982
 
 
-@pytest.mark.tier("release")
 async def test_a_private_study_has_noise_in_every_method_and_no_hidden_cost(rscript, tmp_path):
     async with private_study(tmp_path) as (cluster, _, url, _):
         script = f"testthat::test_file('{HERE / 'private.R'}', 'check', stop_on_failure = TRUE)"

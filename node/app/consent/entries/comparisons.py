@@ -38,7 +38,9 @@ def held_predecessor(shown: Shown, data: str, org: OrgId, root: Digest) -> Held 
         for original, versions in held.items()
         if all(lineage.retired_by(version.root) for version in versions)
     }
-    if lineage.original(root) in held or not outdated:
+    if not outdated:
+        return None
+    if lineage.original(root) in held:
         return outdated.get(lineage.original(root))
     contents = _contents(shown)
     own = _sources(lineage, contents, data, root)

@@ -71,7 +71,8 @@ async def test_an_early_response_is_closed_without_the_garbage_collector(monkeyp
     monkeypatch.setattr(fetcher._transport, "fetch", keeping)
     fetcher.ask_early(BOB, text.request(0, 1))
 
-    await fetcher.fetch(Search(text, lambda: [BOB], one_by_one=True))
+    async with asyncio.timeout(30):
+        await fetcher.fetch(Search(text, lambda: [BOB], one_by_one=True))
 
     assert [response.ag_frame for response in responses] == [None]
 
