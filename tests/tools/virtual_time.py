@@ -50,6 +50,10 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         """The same on both clocks."""
         return Instant(round(1_000 * self.time()), round(1_000 * self.time()))
 
+    async def shutdown_default_executor(self, timeout: float | None = None) -> None:
+        """Ignore the timeout: a real thread joins the executor, and the clock would jump ahead of it."""
+        await super().shutdown_default_executor()
+
 
 def run_virtually[T](main: Callable[[VirtualLoop], Coroutine[Any, Any, T]]) -> T:
     """Run the coroutine that `main` makes for a new loop, to its end."""
