@@ -12,6 +12,7 @@ import sqlite3
 import stat
 import subprocess
 import sys
+from contextlib import closing
 
 import numpy as np
 import psutil
@@ -468,11 +469,11 @@ def test_a_flipped_byte_is_found_at_its_height(pair):
     copy = pair.root / "copy"
     shutil.copytree(pair.folder("west"), copy, ignore=shutil.ignore_patterns("*.sock", "ledger.*"))
     with (
-        sqlite3.connect(pair.folder("west") / "ledger.sqlite") as source,
-        sqlite3.connect(copy / "ledger.sqlite") as to,
+        closing(sqlite3.connect(pair.folder("west") / "ledger.sqlite")) as source,
+        closing(sqlite3.connect(copy / "ledger.sqlite")) as to,
     ):
         source.backup(to)
-    with sqlite3.connect(copy / "ledger.sqlite") as tampered:
+    with closing(sqlite3.connect(copy / "ledger.sqlite")) as tampered, tampered:
         (block,) = tampered.execute("SELECT block FROM blocks WHERE height = ?", (height,)).fetchone()
         flipped = bytearray(block)
         flipped[len(flipped) // 2] ^= 1
