@@ -2,7 +2,7 @@
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
@@ -11,7 +11,7 @@ from typing import Final, NotRequired, TypedDict
 from node.api.arguments import parse_moment, parse_org
 from node.api.errors import InvalidArgument
 from node.api.oversight.audit_entries import USES, AuditEntry, Filter, as_csv, entry_of
-from node.api.oversight.audit_permits import PermitInForce, permits_in_force
+from node.api.oversight.audit_permits import PermitInForce, permit_entry, permits_in_force
 from node.api.session import Session, run_in_thread
 from node.app.admin.audit_report import TIME_MS_MAX, Record, Report
 from node.app.consent.lifecycle.audit_facts import Facts
@@ -120,9 +120,7 @@ class Audit:
             with self._reading(wanted) as (report, resolved):
                 summary = _summarize(report, _matching(report, resolved), last)
             if since or until:
-                # The report already notes an unreadable journal.
-                with suppress(OSError):
-                    summary["permits"] = list(permits_in_force(journal_of(self._folder).read(), resolved))
+                summary["permits"] = self._permits(resolved)
             return summary
 
         return await run_in_thread(read)
@@ -132,16 +130,17 @@ class Audit:
     ) -> list[str]:
         """Write all entries that match the filters of `trail` to a private CSV file.
 
-        Returns the warnings about the trail itself, which are also the first rows of the file.
+        Returns the warnings about the trail itself, which are also the first rows of the file. For a period, the
+        permits that were in force during it come next.
         """
         wanted = self._filter(data, person, org, since, until)
 
         def write() -> list[str]:
             with self._reading(wanted) as (report, resolved), atomic_write(Path(file)) as out:
-                records = _matching(report, resolved)
+                entries = map(entry_of, _matching(report, resolved))
                 warnings = [*report.damage, *report.notes]
-                rows = (Record(0, "warning", {"warning": text}) for text in warnings)
-                out.writelines(as_csv(chain(({**entry_of(row), "time": ""} for row in rows), map(entry_of, records))))
+                permits = self._permits(resolved) if since or until else []
+                out.writelines(as_csv(chain(map(_warning_entry, warnings), map(permit_entry, permits), entries)))
             return warnings
 
         warnings = await run_in_thread(write)
@@ -164,6 +163,12 @@ class Audit:
             raise InvalidArgument(f"the period is empty: its end, {until}, is excluded and must be after its start")
         own, since_ms = self._session.settings.org, min(max(since_ms, 0), TIME_MS_MAX)
         return Filter(own, data, org and parse_org(org), person, since_ms, until_ms)
+
+    def _permits(self, wanted: Filter) -> list[PermitInForce]:
+        try:
+            return list(permits_in_force(journal_of(self._folder).read(), wanted))
+        except OSError:
+            return []  # The report already notes an unreadable journal.
 
     @contextmanager
     def _reading(self, wanted: Filter) -> Iterator[tuple[Report, Filter]]:
@@ -198,6 +203,10 @@ class Audit:
 
 def _matching(report: Report, wanted: Filter) -> Iterator[Record]:
     return filter(wanted.matches, report.records(wanted.since_ms))
+
+
+def _warning_entry(text: str) -> AuditEntry:
+    return {**entry_of(Record(0, "warning", {"warning": text})), "time": ""}
 
 
 def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditReport:

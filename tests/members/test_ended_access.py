@@ -1,5 +1,6 @@
 """Owner and recipient see one state when access ends, and an audit of a period has what was in force."""
 
+import csv
 import json
 
 import pytest
@@ -12,15 +13,18 @@ from node.app.text.timestamps import iso
 from node.core.permits import Kind, Name, Stop
 from node.edge.rpc.actor import Actor, acting_as
 from node.ledger.audit import verify_audit
-from node.ledger.contracts import access, rules
+from node.ledger.contracts import access, rules, training
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.system import head
 from tests.members.test_joins import ON, PERSONS, approve_cohort
 from tests.members.test_opt_out import owner
+from tests.members.test_privacy_budgets import RECIPE, ROWS
 from tests.members.test_stop_remains import add_cohort, command, fields, is_granted, joined
 from tests.members.test_web import dashboard
 from tests.tools import forged_sharing
+from tests.tools.linkage_members import BANK, INSURER, id_of, linkers
+from tests.tools.proposals import proposal
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
 from tests.tools.study_cluster import study_cluster
 
@@ -166,6 +170,31 @@ async def test_one_command_stops_all_use(tmp_path):
         assert "access-rules-closed" in events
 
 
+async def test_stopping_all_use_ends_a_job_and_a_linkage_at_the_other_member(tmp_path):
+    async with linkers(tmp_path, ()) as net, owner(net.cluster[BANK]) as bank:
+        cluster = net.cluster
+        header, *lines = ROWS.splitlines()
+        scores = f"nid,{header}\n" + "".join(f"{id_of(person)},{line}\n" for person, line in enumerate(lines))
+        await add_rows(cluster, f"{BANK}/scores", scores, tmp_path)
+        await bank.data.join("scores", "customers", on="nid", how="left", name="cohort", purpose=PURPOSE)
+        await cluster.until_height(cluster[BANK].height)
+        terms = training.JobTerms("late", PURPOSE, (BANK, INSURER), 2, 2, json.dumps(RECIPE).encode())
+        job = await say(cluster, INSURER, "training", *proposal(terms))
+        await bank.jobs.approve(job.hex(), data_set="cohort")
+        net.hold_messages()
+        linkage = await net.start("count")
+        await net.midway(linkage)
+
+        await bank.permits.stop_data("customers")
+        net.release()
+
+        await net.until(linkage, "stopped")
+        assert [net.stored_result(org, linkage) for org in (BANK, INSURER)] == [None, None]
+        jobs = view(cluster[INSURER].up.store.state, training.CONTRACT)
+        await cluster.until(lambda: training.job(jobs, job).state is training.JobState.REFUSED)
+        assert await bank.permits.list() == []
+
+
 async def test_audit_of_a_period_has_the_grants_that_were_in_force(tmp_path):
     async with joined(tmp_path) as (cluster, member):
         await member.requests.revoke((await grant(cluster, "m1/persons", "m2", Operation.TRAIN)).hex(), "")
@@ -186,6 +215,14 @@ async def test_audit_of_a_period_has_the_grants_that_were_in_force(tmp_path):
             *zip(expected, ("revoked", "authorised"), strict=True)
         ]
         assert [permit["id"] for permit in trail["permits"]] == expected
+        await member.audit.export(tmp_path / "trail.csv", **period)
+        rows = csv.DictReader((tmp_path / "trail.csv").read_text("utf-8-sig").splitlines())
+        permits = [row for row in rows if row["Event"] == "Permit in force"]
+        assert [(row["Subject"].split()[1], row["Data"], row["Organisation"]) for row in permits] == [
+            (later_revoked.hex()[:8], "m1/persons", "m2"),
+            (authorized.hex()[:8], "m1/persons", "m3"),
+        ]
+        assert [row["Details"] == "until: no end" for row in permits] == [False, True]
         verify_audit(cluster.genesis, audit)
         for document in (json.loads(audit_text(audit)), readable_audit(audit, with_earlier=False)):
             check_readable(tmp_path, document, audit)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import TypedDict
 
-from node.api.oversight.audit_entries import Filter
+from node.api.oversight.audit_entries import AuditEntry, Filter, entry_of
 from node.api.oversight.permit_text import one_line
 from node.app.admin.audit_report import TIME_MS_MAX, Record
 from node.app.text.timestamps import iso
@@ -41,6 +41,13 @@ def permits_in_force(journal: Journal, wanted: Filter) -> Iterator[PermitInForce
                     since=iso(start_ms),
                     until="" if end_ms >= TIME_MS_MAX else iso(end_ms),
                 )
+
+
+def permit_entry(permit: PermitInForce) -> AuditEntry:
+    """A permit as a row of the CSV export, with the time when it was given."""
+    fields = {"data": permit["data"], "org": permit["recipients"], "until": permit["until"] or "no end"}
+    entry = entry_of(Record(0, "permit-in-force", fields, source="journal"))
+    return {**entry, "time": permit["since"], "subject": f"{permit['kind']} {permit['id'][:8]} ({permit['title']})"}
 
 
 def _spans(journal: Journal, name: Name) -> Iterator[tuple[Permit, int, int]]:
