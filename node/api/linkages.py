@@ -11,6 +11,7 @@ from node.api.linkage.options import Choices, parse_purpose, proposed_fields, re
 from node.api.oversight.comments import commenting
 from node.api.reviews.linkage import linkage_question
 from node.api.session import Progress, Session, accepted, no_progress, warn_if_slow
+from node.base.findings.acceptance import accepting
 from node.edge.rpc import Outcome, topics
 from node.edge.rpc.linkage_shapes import Linkage, LinkageProposal, LinkageSummary
 from node.ledger.contracts import linkages
@@ -57,6 +58,7 @@ class Linkages:
         description: str = "",
         read_as: Sequence[str] = (),
         comment: str = "",
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Propose a linkage and approve it with your data, after confirmation.
 
@@ -75,6 +77,7 @@ class Linkages:
             description: Why you ask. All members see it.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             comment: For your audit trail and the second approver.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Returns:
             The outcome, whose `id` is the linkage's id.
@@ -94,10 +97,11 @@ class Linkages:
             raise InvalidArgument("name another member as the partner. To combine your own tables: lepton data join")
         await session.require_members([proposal["partner"]])
         choices = Choices(data_set, [field["label"] for field in fields], ids_max, columns, name, read_as)
-        options, review = await reviewed_options(session, proposal, None, choices)
-        session.confirm(linkage_question(session.settings.org, proposal, None, options, review))
-        with commenting(comment):
-            return accepted(await warn_if_slow(session.client.propose_linkage(proposal, options), session.say))
+        with accepting(accept):
+            options, review = await reviewed_options(session, proposal, None, choices)
+            session.confirm(linkage_question(session.settings.org, proposal, None, options, review))
+            with commenting(comment):
+                return accepted(await warn_if_slow(session.client.propose_linkage(proposal, options), session.say))
 
     async def approve(
         self,
@@ -111,6 +115,7 @@ class Linkages:
         read_as: Sequence[str] = (),
         repeat_under: str = "",
         comment: str = "",
+        accept: Sequence[str] = (),
     ) -> Outcome:
         """Approve a linkage with your data, after confirmation. It runs once both members have approved it.
 
@@ -127,11 +132,12 @@ class Linkages:
         if details["state"] in ("done", "refused", "stopped"):
             raise InvalidArgument(f"linkage {details['id'][:8]} has ended ({details['state']}); propose a new one")
         choices = Choices(data_set, id_columns, ids_max, columns, name, read_as, repeat_under).completed(details)
-        options, review = await reviewed_options(session, details, details, choices)
-        session.confirm(linkage_question(session.settings.org, details, details, options, review))
-        with commenting(comment):
-            approval = session.client.approve_linkage(bytes.fromhex(details["id"]), options)
-            return accepted(await warn_if_slow(approval, session.say))
+        with accepting(accept):
+            options, review = await reviewed_options(session, details, details, choices)
+            session.confirm(linkage_question(session.settings.org, details, details, options, review))
+            with commenting(comment):
+                approval = session.client.approve_linkage(bytes.fromhex(details["id"]), options)
+                return accepted(await warn_if_slow(approval, session.say))
 
     async def refuse(self, linkage: str, why: str = "") -> Outcome:
         """Refuse a linkage. All members can read `why`."""

@@ -114,7 +114,7 @@ class Tasks:
 
         Args:
             file: The TOML task file.
-            accept: Findings in its tables to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
+            accept: Findings in its data to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
 
         Returns:
             The outcome, whose `id` is the task's id.
@@ -123,10 +123,16 @@ class Tasks:
             InvalidArgument: No machine that it may use is large enough for one item, or a lender is not a member.
             DaemonRefused: This member may not compute on one of the data sets.
         """
-        # Imported lazily: loads pyarrow.
+        # Imported lazily: the small client has no vault, and the task file loads pyarrow.
+        from node.api.datasets.versions import outdated_findings
         from node.app.tasks.taskfile import read_task_file
 
-        return await self._run(Path(file), read_task_file(Path(file)), is_remote=False)
+        session = self._session
+        spec = read_task_file(Path(file))
+        own_data = [data for data in spec.data if data_owner(data) == session.settings.org]
+        for finding in await run_in_thread(lambda: outdated_findings(session, own_data)):
+            session.report(finding)
+        return await self._run(Path(file), spec, is_remote=False)
 
     async def run_uploaded(self, file: Path, source: str = "", uploads: Sequence[Path] = ()) -> Outcome:
         """Run a task as the HTTP API does for a remote user. See docs/tasks-remotely.md.

@@ -6,6 +6,7 @@ from functools import partial
 
 from node.api.compute.stores import submissions_of
 from node.api.compute.submission_text import find_id, find_submission, submission_rows
+from node.api.datasets.versions import outdated_findings
 from node.api.errors import InvalidArgument
 from node.api.oversight.signing_off import sign
 from node.api.oversight.stopping import shown_to
@@ -51,7 +52,8 @@ def approve(session: Session, prefix: str) -> Outcome:
         title = f"task {submission['name']} of {submission['user']}"
         decision = Decision(kind="submission", subject=id_, title=title, terms=tuple(submission_rows(submission)))
         sign_off = SignOff(folder, session.settings.approvals.people)
-        if (pending := sign(sign_off, decision, _other_purposes(session, submission))) is not None:
+        findings = [*_other_purposes(session, submission), *outdated_findings(session, submission["own_data"])]
+        if (pending := sign(sign_off, decision, findings)) is not None:
             return pending
         trail.require(
             "task-approved", actor=caller(), user=submission["user"], data=submission["own_data"], sha256=digest

@@ -8,9 +8,9 @@ import pyarrow as pa
 from node.api.arguments import require_none
 from node.api.converting import Converted, convert_rows
 from node.api.data_results import Joined
-from node.api.datasets.derivation import add_derived, deriving, source_notes, stored_rows
+from node.api.datasets.derivation import add_derived, deriving, stored_rows
 from node.api.datasets.new_version import NewVersion
-from node.api.datasets.versions import warn_of_outdated
+from node.api.datasets.versions import outdated_findings, warn_of_outdated
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.tables import open_stored
@@ -66,7 +66,7 @@ async def make_conversion(session: Session, source: str, options: ConversionOpti
         converted, table, kept, labelled = await run_in_thread(lambda: _convert(session, rows, options))
         content = await run_in_thread(lambda: as_parquet(table, new.name))
         new = replace(new, label=new.label or version.label or new.name, purpose=new.purpose or version.purpose)
-        for note in await run_in_thread(lambda: source_notes(session, [version])):
+        for note in await run_in_thread(lambda: outdated_findings(session, [version.data])):
             session.report(note)
         require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
         ancestors = ancestors_of(Folder(session.folder), version, kept, labelled)

@@ -10,7 +10,6 @@ from functools import partial
 
 from node.api.datasets.new_version import NewVersion
 from node.api.datasets.registration import publish_version, store_version
-from node.api.datasets.versions import read_derivations
 from node.api.errors import InvalidArgument
 from node.api.session import Session, no_progress, run_in_thread
 from node.app.consent.datasets.derived_schemas import DerivedSchema, SourceSchemas
@@ -133,12 +132,6 @@ def _first_publishes_linkage(vault: Vault, name: str, ancestors: Sequence[Ancest
     if all(ancestor.linkage is None for ancestor in ancestors):
         return False
     return not vault.records.numbers(name) or vault.records.version(name).transaction is None
-
-
-def source_notes(session: Session, sources: Sequence[Version]) -> list[str]:
-    """The findings about the sources that are out of date themselves. Blocks."""
-    derivations = read_derivations(session)
-    return [finding for source in sources for finding in derivations.findings(source.data)]
 
 
 def stored_rows(vault: Vault, version: Version) -> int:

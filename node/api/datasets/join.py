@@ -7,9 +7,9 @@ from node.analytics.linkage.messages import KEY_COLUMN
 from node.api.arguments import require_none
 from node.api.data_results import Joined
 from node.api.datasets.column_names import check_header
-from node.api.datasets.derivation import add_derived, deriving, source_notes, stored_rows
+from node.api.datasets.derivation import add_derived, deriving, stored_rows
 from node.api.datasets.new_version import NewVersion
-from node.api.datasets.versions import warn_of_outdated
+from node.api.datasets.versions import outdated_findings, warn_of_outdated
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.authoring.files.checks.data import description_problems
@@ -91,7 +91,7 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
                 )
         content = await run_in_thread(lambda: as_parquet(joined.table, name))
         new = replace(new, label=new.label or versions[0].label or name, purpose=new.purpose or versions[0].purpose)
-        for warning in await run_in_thread(lambda: source_notes(session, versions)):
+        for warning in await run_in_thread(lambda: outdated_findings(session, [each.data for each in versions])):
             session.report(warning)
         require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
         ancestors = [

@@ -121,6 +121,12 @@ def read_derivations(session: Session) -> Derivations:
     return derivations_of(Folder(session.folder), session.settings.org_id)
 
 
+def outdated_findings(session: Session, data_sets: Collection[str]) -> list[str]:
+    """What stops a new use of these data sets, as `owner/name`, because they are out of date. Blocks."""
+    derivations = read_derivations(session)
+    return [finding for data in data_sets for finding in derivations.findings(data)]
+
+
 async def check_before_reading(
     session: Session, version: Version, *, shows_rows: bool = True, is_named: bool = False
 ) -> None:
@@ -131,7 +137,7 @@ async def check_before_reading(
     require_readable(Folder(session.folder), session.settings.org_id, version, shows_rows=shows_rows)
     if is_named:
         return
-    for finding in await run_in_thread(lambda: read_derivations(session).findings(version.data)):
+    for finding in await run_in_thread(lambda: outdated_findings(session, [version.data])):
         session.report(finding)
 
 

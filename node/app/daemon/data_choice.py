@@ -103,12 +103,12 @@ class DataChooser:
             versions = versions_in(vault, self.file(data.path))
         return purpose_findings(shown, versions, purpose)
 
-    def outdated_notes(self, data: SelectedDataSet, *, is_approved: bool) -> list[str]:
+    def outdated_notes(self, data: str, *, is_approved: bool) -> list[str]:
         """The finding for a join or a copy that is out of date. A version that `is_approved` already may be kept."""
         if is_approved:
             return []
         stale = stale_copies(self._folder, self._org, self._state)
-        return Derivations(self._folder, self._org, lineage_of(self._folder), stale).findings(data.data)
+        return Derivations(self._folder, self._org, lineage_of(self._folder), stale).findings(data)
 
     def _is_workbook(self, data: str | SelectedDataSet) -> bool:
         if isinstance(data, str):

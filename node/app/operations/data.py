@@ -19,7 +19,14 @@ _REBUILT = Annotated[list[Text], Field(max_length=1, description="One data set. 
 """A named data set is always rebuilt, so the call that confirms a second one would repeat the first."""
 _EXCLUSION_CHOICES = {"read_as": Texts, "also": Texts}
 _LINKAGE = {"linkage": Id}
-_LINKAGE_CHOICES = {"columns": Texts, "name": Text, "ids_max": Number | None, "read_as": Texts, "comment": Text}
+_LINKAGE_CHOICES = {
+    "columns": Texts,
+    "name": Text,
+    "ids_max": Number | None,
+    "read_as": Texts,
+    "comment": Text,
+    "accept": Accept,
+}
 
 ROWS: Final = (
     Operation(

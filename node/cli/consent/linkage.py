@@ -14,6 +14,7 @@ from node.api.reviews.linkage import id_text, who_learns
 from node.app.text.timestamps import iso
 from node.base.messages import Message
 from node.cli.basics import (
+    Accept,
     CommandError,
     Json,
     MemberFolder,
@@ -102,6 +103,7 @@ def propose(
     description: Annotated[str, typer.Option(help="Why you ask. All members can read it.")] = "",
     read_as: ReadAs = None,
     comment: Comment = "",
+    accept: Accept = None,
     wait: Wait = False,
     yes: Yes = False,
     json: Json = False,
@@ -127,6 +129,7 @@ def propose(
             description=description,
             read_as=read_as or (),
             comment=comment,
+            accept=accept or (),
         )
 
     _consent(context.obj, call, None, wait=wait, yes=yes, json=json)
@@ -165,6 +168,7 @@ def approve(
         ),
     ] = "",
     comment: Comment = "",
+    accept: Accept = None,
     wait: Wait = False,
     yes: Yes = False,
     json: Json = False,
@@ -188,6 +192,7 @@ def approve(
             read_as=read_as or (),
             repeat_under=repeat_under,
             comment=comment,
+            accept=accept or (),
         )
 
     _consent(context.obj, call, linkage, wait=wait, yes=yes, json=json)

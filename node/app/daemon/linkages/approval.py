@@ -36,6 +36,7 @@ from node.app.text.timestamps import until_text
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.errors import ExplainedError
+from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Entry, Journal, Kind, Name, Permit
@@ -60,6 +61,7 @@ class _Checked:
     choices: Choices
     summary: IdSummary
     repeats: Repeats | None
+    notes: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +89,7 @@ class LinkageApprovals:
             "ids": summary.ids,
             "missing": summary.missing,
             "repeated": summary.repeated,
-            "notes": list(summary.notes),
+            "notes": list(checked.notes),
             "shapes": summary.shapes,
             "adds_version": earlier is not None,
             "repeats_until_ms": None if checked.repeats is None else checked.repeats.until_ms,
@@ -97,6 +99,8 @@ class LinkageApprovals:
         terms = self._proposed(proposal)
         with approving(self.decisions.journal):
             checked = await self._check(_NOT_PROPOSED, terms, options)
+            with _refusals():
+                require_accepted(checked.notes)
             proposed = await self.decisions.submit(linkages.NAME, "propose", encode(terms), APPROVAL_WAIT_S)
             if not proposed.final:
                 note = Message.of(
@@ -153,6 +157,8 @@ class LinkageApprovals:
         with _refusals():
             _require_unfinished(self.decisions.journal.read(), id_)
             source = await self.source(options.data_set, options.id_columns, options.read_as)
+            is_approved = self.decisions.journal.read().permit(name_of(id_)) is not None
+            outdated = await asyncio.to_thread(self.chooser.outdated_notes, source.data, is_approved=is_approved)
             # This comes before the rows are read, so that an opt-out during the review pauses the repeats.
             repeats = await self._repeats(terms, options, source) if options.repeat_under else None
             subject = "" if id_ == _NOT_PROPOSED else id_.hex()
@@ -162,7 +168,7 @@ class LinkageApprovals:
                 choices = Choices(source, summary.ids, options.name, options.columns)
             if choices.name:
                 await asyncio.to_thread(self.data.check, id_, terms, choices)
-        return _Checked(terms, options, choices, summary, repeats)
+        return _Checked(terms, options, choices, summary, repeats, (*summary.notes, *outdated))
 
     async def _repeats(self, terms: Terms, options: Options, source: IdSource) -> Repeats:
         """The agreement need not be in force yet, because it may grant the data set that this linkage will store."""
@@ -194,7 +200,7 @@ class LinkageApprovals:
         if record.terms != checked.terms:
             raise OperatorRefusal(CHANGED)
         decision = _decision(id_, checked)
-        notes = tuple(checked.summary.notes)
+        notes = checked.notes
         try:
             self.decisions.sign_off.require(decision, notes)
         except AwaitsSecond as first:

@@ -164,7 +164,7 @@ class StudyChooser:
         # An amendment that keeps the approved version doesn't expect the current rows.
         if isinstance(data, SelectedDataSet):
             is_kept = last is not None and fingerprint_of(last.selection) == data.root
-            notes += self._chooser.outdated_notes(data, is_approved=is_kept or not is_new)
+            notes += self._chooser.outdated_notes(data.data, is_approved=is_kept or not is_new)
         if last is not None:
             notes += await self._data_notes(study, last, chosen, is_named=bool(options.data or options.data_set))
         return replace(chosen, choices=choices, notes=tuple(notes), include=include, follows=follows)
