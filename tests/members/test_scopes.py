@@ -154,6 +154,36 @@ async def test_person_extends_a_grant_to_a_further_column(tmp_path):
         await book.west.permits.confirm(grant.hex(), version=1)
         await book.add(NAMED + "70,0,Brown\n")
         assert await book.served(grant) == [1, 2, 3, 4]
+        terms = (await book.west.permits.show(grant.hex()))["terms"]
+        assert terms["columns at first"] == "age, ill"
+        assert terms["extension 1"] == "version 3 in your vault, and later ones, with: age, ill, (unnamed index)"
+        assert terms["extension 2"] == "version 1 in your vault, with: age, ill, name"
+
+        questions = []
+        async with book.net.west.connect(confirm=questions.append) as west:
+            await west.permits.confirm(grant.hex())
+        assert "further columns: name" in questions[-1].notes
+
+
+@pytest.mark.parametrize("way", sample(["request", "rule"], "request"))
+async def test_version_that_the_owner_refuses_leaves_a_copy_usable(tmp_path, way):
+    async with book_of_west(tmp_path) as book:
+        north = book.net.cluster["north"]
+        await book.add(PLAIN)
+        grant = await getattr(book, f"by_{way}")()
+        await fetched(north, BOOK)
+        await book.add(NAMED)
+        with pytest.raises(FindingError, match="your copy of west/book is out of date"):
+            await book.north.data.extract(BOOK, tmp_path / "outdated")
+
+        assert (await fetched(north, BOOK))["why"].endswith("You have a grant for version 1")
+
+        assert (await book.north.data.extract(BOOK, tmp_path / "usable")).version == 1
+        await book.west.permits.confirm(grant.hex())
+        keys = view(north.up.store.state, access.NAME)
+        await book.net.cluster.until(lambda: access.store.sealed(keys, grant, 2))
+        with pytest.raises(FindingError, match="your copy of west/book is out of date"):
+            await book.north.data.extract(BOOK, tmp_path / "extended")
 
 
 async def test_version_that_arrives_between_two_approvers_needs_both(tmp_path):
@@ -275,6 +305,7 @@ async def test_any_replacement_is_granted_by_accepting_that_it_shows_who_left(tm
         await book.net.cluster.until_height(book.net.west.height)
         assert await book.served(grant) == [1]
         assert await book.waiting() == [f"lepton permit confirm {grant.hex()[:12]}"]
+        assert (await fetched(north, BOOK))["why"].endswith("You have a grant for version 1")
         with pytest.raises(FindingError, match="north has fetched version 2"):
             await book.west.permits.confirm(grant.hex())
         await book.west.permits.confirm(grant.hex(), accept=["shows-who-left"])

@@ -9,7 +9,7 @@ from node.api.oversight.permit_notes import consequences
 from node.api.oversight.permit_text import Row, limits_text, one_line, summary_of, summary_rows, term_rows
 from node.api.oversight.signing_off import sign
 from node.api.session import Question
-from node.app.consent.entries.scopes import covered_columns
+from node.app.consent.entries.scopes import covered_columns, scopes_of
 from node.app.consent.entries.sharing_review import SharingReview
 from node.app.consent.lifecycle.overview import Item, label_of, stop_of
 from node.app.consent.lifecycle.reach import Reach
@@ -104,7 +104,9 @@ def prepare(
     if version is not None:
         later = "" if reviews[0].scope.last is not None else ", and later ones with no further column"
         rows.append(("extension", f"It will also cover version {version}{later}."))
-        known = covered_columns(journal, permit.name, reviews[0].data)
+        scopes = scopes_of(journal, permit.name, reviews[0].data)
+        # The columns of an extension to one other version are new to this one.
+        known = covered_columns(scope for scope in scopes if scope.last is None)
         reviewed = reviews[0].scope.columns or ()
         further = [] if known is None else [name for name in reviewed if name not in known]
         if further:

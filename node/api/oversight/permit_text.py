@@ -10,6 +10,7 @@ from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, P
 from node.app.consent.entries.acceptances import accepted_for
 from node.app.consent.entries.approvals import option_rows
 from node.app.consent.entries.grant_terms import effective_permit
+from node.app.consent.entries.scopes import Scope, scopes_of
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import Item, stop_of
 from node.app.consent.lifecycle.reach import Reach
@@ -76,9 +77,10 @@ def details_of(reach: Reach, item: Item) -> PermitDetails:
     journal = reach.journal
     permit = item.permit
     releases = [release for release in journal.releases(permit.name) if _is_listed(release, permit)]
+    terms = term_rows(_effective(journal, item))
     return {
         **summary_of(reach, item),
-        "terms": dict([*term_rows(_effective(journal, item)), *_accepted_rows(journal, permit.name)]),
+        "terms": dict([*terms, *_scope_rows(journal, permit), *_accepted_rows(journal, permit.name)]),
         "requires": [name.id for name in permit.requires],
         "history": [_change(entry, _delta(permit)) for entry in _history(journal, permit.name)],
         "releases": [_release(release, permit) for release in releases[-RELEASES_MAX:]],
@@ -139,6 +141,25 @@ def _effective(journal: Journal, item: Item) -> Permit:
         # Confirming it may also confirm other terms for its agreement.
         return item.permit
     return effective_permit(journal, item.permit)
+
+
+def _scope_rows(journal: Journal, permit: Permit) -> Iterator[Row]:
+    """Which versions of an extended grant may have which columns. The terms list only all columns together."""
+    if permit.name.kind is not Kind.GRANT or not permit.data:
+        return
+    scopes = scopes_of(journal, permit.name, permit.data[0])
+    extensions = scopes if permit.family else scopes[1:]
+    if extensions and not permit.family:
+        yield "columns at first", _columns_text(scopes[0])
+    for number, scope in enumerate(extensions, start=1):
+        later = ", and later ones" if scope.last is None else ""
+        yield f"extension {number}", f"version {scope.first} in your vault{later}, with: {_columns_text(scope)}"
+
+
+def _columns_text(scope: Scope) -> str:
+    if scope.columns is None:
+        return "those of the named versions"
+    return one_line(", ".join(scope.columns or ["none"]))
 
 
 def _accepted_rows(journal: Journal, name: Name) -> list[Row]:

@@ -119,7 +119,7 @@ class Backend:
         self._job_files = job_files
         self._purger = purger
         self._training = training
-        self._transfers = Transfers(org, store.state, transfers, self.submit)
+        self._transfers = Transfers(org, folder, store.state, transfers, self.submit)
         self._renewal = renewal
         self._lease_loads = lease_loads
         self._queued_as = queued_as

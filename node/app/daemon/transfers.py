@@ -5,9 +5,10 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, cast
 
 from node.app.consent.datasets.fetch_versions import known_versions, latest_covered
-from node.app.consent.datasets.fetched import end_of, grants_for_data, own_requests
+from node.app.consent.datasets.fetched import end_of, grants_for_data, is_retired_by_owner, own_requests
 from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.shown import Shown
+from node.app.folder.settings import Folder
 from node.app.text.timestamps import now_ms
 from node.base.codec import encode
 from node.base.messages import Message
@@ -34,8 +35,9 @@ Submit = Callable[[str, str, bytes, float | None], Awaitable[Outcome]]
 class Transfers:
     """Starts transfers for one member's operator."""
 
-    def __init__(self, org: OrgId, state: StateReader, engine: TransferEngine, submit: Submit) -> None:
+    def __init__(self, org: OrgId, folder: Folder, state: StateReader, engine: TransferEngine, submit: Submit) -> None:
         self._org = org
+        self._folder = folder
         self._state = state
         self._engine = engine
         self._submit = submit
@@ -189,9 +191,13 @@ class Transfers:
     def _alternative(self, data: str, refused: int) -> str:
         """What to append to the owner's refusal of a version that the grant doesn't cover."""
         known = {number for grant in self._fetchable(data) for number in known_versions(self._state, grant)}
-        known.discard(refused)
+        usable = [number for number in known if number != refused and not self._is_retired(data, number)]
         advice = f". {data_owner(data)} can also extend the grant"
-        return f"{advice}. You have a grant for version {max(known)}" if known else advice
+        return f"{advice}. You have a grant for version {max(usable)}" if usable else advice
+
+    def _is_retired(self, data: str, number: int) -> bool:
+        version = sharing.version(view(self._state, sharing.NAME), data, number)
+        return version is not None and is_retired_by_owner(self._folder, self._org, data, version.commitment)
 
     def _successor(self, data: str, retired: int) -> str:
         """What to append to the owner's refusal of a retired version. Its text is fixed, because peers match it."""

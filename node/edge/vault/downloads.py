@@ -19,6 +19,7 @@ from node.edge.vault.errors import VaultError, VersionDamaged
 from node.edge.vault.records import CHUNKS, CHUNKS_MAX, RECEIVED, RECORD_BYTES_MAX, WriteFile
 
 REPLICAS = "replicas"
+_UNDER_WAY = Path(RECEIVED, "under-way")
 DOWNLOADS_MAX = 256
 """Maximum number of downloads, including stopped ones."""
 DOWNLOAD_RECORD_BYTES_MAX = 1 << 20
@@ -50,7 +51,7 @@ class Downloads:
 
     def __init__(self, vault: Path, write: WriteFile) -> None:
         """Raises `OSError`."""
-        self._folder = vault / RECEIVED / "under-way"
+        self._folder = vault / _UNDER_WAY
         self._prefetched = vault / RECEIVED / "envelopes"
         self._write = write
         paths = sorted(self._folder.glob("*.arrival"), key=lambda path: path.stat().st_mtime_ns)
@@ -102,12 +103,18 @@ class Downloads:
         return self._folder / f"{fetch.hex()}.arrival"
 
 
+def stopped_downloads(vault: Path) -> list[Download]:
+    """Those that were stopped. Any process may call this while the daemon runs. Raises `OSError`."""
+    downloads = map(_read_download, (vault / _UNDER_WAY).glob("*.arrival"))
+    return [download for download in downloads if download is not None and download.stopped]
+
+
 def _read_download(path: Path) -> Download | None:
     try:
         raw = path.read_bytes()
         return decode(Download, raw) if len(raw) <= DOWNLOAD_RECORD_BYTES_MAX else None
-    except DecodeError:
-        # Ignore a damaged file. The operator can fetch the data set again.
+    except DecodeError, FileNotFoundError:
+        # Ignore a damaged file, and one that the daemon has just deleted. The operator can fetch the data set again.
         return None
 
 

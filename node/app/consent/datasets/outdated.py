@@ -4,7 +4,7 @@ See docs/lineage.md. It reads the journal, the ledger and the vault's records, b
 Functions raise `OSError`.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -19,7 +19,9 @@ from node.app.text.timestamps import now_ms
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.core.permits import Refusal
 from node.core.permits.lineage import Derivation, Lineage, Step
+from node.edge.vault.downloads import stopped_downloads
 from node.edge.vault.records import received_owners
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
@@ -176,23 +178,39 @@ def derivations_of(folder: Folder, org: OrgId) -> Derivations:
 def stale_copies(folder: Folder, org: OrgId, state: StateReader) -> frozenset[str]:
     """The fetched data sets of which a grant in force covers a newer version than the vault has."""
     stale = set()
+    refused = _refused_versions(folder, state)
     for owner in received_owners(folder.vault):
         records = records_of(folder, org, owner)
         for name in records.names():
             data = f"{owner}/{name}"
-            if _has_newer_version(state, org, data, max(records.numbers(name), default=0)):
+            if _has_newer_version(state, org, data, max(records.numbers(name), default=0), refused):
                 stale.add(data)
     return frozenset(stale)
 
 
-def _has_newer_version(state: StateReader, org: OrgId, data: str, number: int) -> bool:
+def _refused_versions(folder: Folder, state: StateReader) -> set[tuple[Digest, int]]:
+    """The grants and versions that the owner has said they don't cover, unless it has issued the key since.
+
+    The ledger doesn't show a grant's columns, so a recipient learns of that limit only from a fetch.
+    """
+    downloads = stopped_downloads(folder.vault)
+    refused = {(each.basis, each.version) for each in downloads if Refusal.OTHER_VERSION.value in each.stopped}
+    entries = view(state, access.NAME)
+    return {(grant, number) for grant, number in refused if access.store.sealed(entries, grant, number) is None}
+
+
+def _has_newer_version(
+    state: StateReader, org: OrgId, data: str, number: int, refused: Container[tuple[Digest, int]]
+) -> bool:
     newest = sharing.data_set(view(state, sharing.NAME), data)
     if newest is None or newest.number <= number:
         return False
     time_ms = now_ms(state)
     for grant in grants_for_data(state, org, data):
         is_valid = access.grant_refusal(state, grant.id, time_ms=time_ms) is None
-        is_fetchable = is_valid and access.terms_of(state, grant).releases_rows
-        if is_fetchable and latest_covered(state, grant, newest.number, time_ms) > number:
+        if not is_valid or not access.terms_of(state, grant).releases_rows:
+            continue
+        latest = latest_covered(state, grant, newest.number, time_ms)
+        if latest > number and (grant.id, latest) not in refused:
             return True
     return False

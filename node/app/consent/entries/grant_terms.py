@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from node.app.consent.entries.scopes import covered_columns
+from node.app.consent.entries.scopes import covered_columns, scopes_of
 from node.base.codec import decode, encode
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name, Permit
@@ -37,7 +37,8 @@ def permitted_terms(journal: Journal, permit: Permit) -> access.GrantTerms:
 def described_terms(journal: Journal, permit: Permit) -> access.GrantTerms:
     """The `permitted_terms` as people should see them, with the columns of the permit's scopes."""
     terms = permitted_terms(journal, permit)
-    return replace(terms, columns=covered_columns(journal, permit.name, permit.data[0]) or terms.columns)
+    columns = covered_columns(scopes_of(journal, permit.name, permit.data[0]))
+    return replace(terms, columns=columns or terms.columns)
 
 
 def effective_permit(journal: Journal, permit: Permit) -> Permit:

@@ -80,9 +80,9 @@ def scope_entry(journal: Journal, permit: Name, data: str, scope: Scope) -> Rele
     return Release(Name.of(Kind.PROPOSAL, permit.id, "scopes"), slot.key, encode(scope))
 
 
-def covered_columns(journal: Journal, permit: Name, data: str) -> tuple[str, ...] | None:
-    """Those of all scopes, for people. None if there is no limit, or no scope yet."""
-    lists = [scope.columns for scope in scopes_of(journal, permit, data)]
+def covered_columns(scopes: Iterable[Scope]) -> tuple[str, ...] | None:
+    """Those of all the scopes, for people. None if there is no limit, or no scope."""
+    lists = [scope.columns for scope in scopes]
     if not lists or None in lists:
         return None
     return tuple(dict.fromkeys(name for columns in lists for name in columns or ()))
