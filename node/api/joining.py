@@ -224,12 +224,16 @@ def applicants(session: Session) -> list[Applicant]:
     return Applicants(Folder(session.folder).applicants).all()
 
 
-def card_named(session: Session, card: Path | str, code: str | None) -> Card:
-    """Load a card (public keys and addresses) from a file, or from the only applicant with this name and code."""
+def card_named(session: Session, card: Path | str, code: str | None, proposed: Sequence[Card] = ()) -> Card:
+    """Load a card (public keys and addresses) from a file, or from the only applicant with this name and code.
+
+    Only the inviter has an applicant's request, so the others find its card among those `proposed` in motions.
+    """
     if Path(card).is_file() or not is_org_id(str(card)):
         matches = [read_card(Path(card))]
     else:
         matches = [applicant.card for applicant in applicants(session) if applicant.card.body.org == str(card)]
+        matches = matches or [each for each in proposed if each.body.org == str(card)]
     if not matches:
         raise InvalidArgument(
             f"there is no file or applicant named {card}: run lepton network applicants and pass the card's file"

@@ -124,8 +124,7 @@ class Network:
             raise InvalidArgument("vote for an upgrade by itself, with: lepton network upgrade")
         if upgrades:
             return [await self.upgrade(upgrades[0])]
-        calls = [decode(membership.Support, bytes.fromhex(motion["support"])) for motion in selected.values()]
-        return await self._vote_together([call.motion for call in calls])
+        return await self._vote_together([_decoded(motion) for motion in selected.values()])
 
     async def withdraw(self, motion: str) -> Outcome:
         """Withdraw this member's vote for an open motion."""
@@ -133,7 +132,7 @@ class Network:
         return await self._session.submit(membership.NAME, "withdraw", membership.Withdraw(id_))
 
     async def admit(self, card: Path | str, *, code: str | None = None) -> Vote:
-        """Vote to admit an organisation, given an applicant's name or a card file.
+        """Vote to admit an organisation, given a card file, or the name of an applicant or of one in an open motion.
 
         `code` is the verification code that the applicant gave you out of band, such as by phone. A card with another
         code raises `InvalidArgument`. Without it, `confirm` gets the card's code before the vote. This member dials the
@@ -275,13 +274,14 @@ class Network:
         return await self._session.submit(membership.NAME, "contact", Contact(contact))
 
     async def _applicant(self, card: Path | str, code: str | None) -> Card:
+        network = await self.members()
         try:
-            return card_named(self._session, card, code)
+            return card_named(self._session, card, code, _cards_to_admit(network["motions"]))
         except InvalidArgument as error:
             if has_code(error.message, "applicant-code-differs"):
                 raise
             # An admitted applicant is no longer listed.
-            states = {one["org"]: one["state"] for one in (await self.members())["members"]}
+            states = {one["org"]: one["state"] for one in network["members"]}
             if states.get(str(card)) in ("candidate", "member"):
                 raise InvalidArgument(f"{card} has already been admitted, so it needs no more votes") from error
             raise
@@ -342,6 +342,16 @@ async def _dial_if_applicant(session: Session, motion: membership.Motion, outbou
     from node.api.membership.dialling import dial_applicant
 
     return await dial_applicant(session.folder, motion.card, outbound_only)
+
+
+def _decoded(motion: Motion) -> membership.Motion:
+    return decode(membership.Support, bytes.fromhex(motion["support"])).motion
+
+
+def _cards_to_admit(motions: Sequence[Motion]) -> list[Card]:
+    """Those in the open motions."""
+    decoded = (_decoded(motion) for motion in motions if not motion["run_out"])
+    return [motion.card for motion in decoded if isinstance(motion, membership.Admit)]
 
 
 def _other_releases(status: Status) -> dict[str, int]:

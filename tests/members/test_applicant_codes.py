@@ -83,6 +83,20 @@ async def test_vote_needs_the_right_code_or_shows_it_first(tmp_path):
         assert await admitted(north) == codes
 
 
+async def test_other_members_check_the_code_against_the_open_motion(tmp_path):
+    async with Cluster(2, network="memory") as cluster, cluster["m1"].connect() as m1, cluster["m2"].connect() as m2:
+        code = applied(cluster["m1"], tmp_path / "east", "east")
+        vote = await m1.network.admit("east", code=code)
+        await cluster.until_height(vote.outcome.height)
+
+        with pytest.raises(InvalidArgument, match="doesn't have the verification code"):
+            await m2.network.admit("east", code="aaaa-aaaa-aaaa")
+        assert await admitted(cluster["m2"]) == {}
+        await m2.network.admit("east", code=code)
+
+        assert await admitted(cluster["m2"]) == {"east": code}
+
+
 def test_terminal_asks_after_the_code(monkeypatch, capsys):
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
     monkeypatch.setattr("typer.confirm", lambda words, err: False)
