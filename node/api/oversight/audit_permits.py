@@ -1,6 +1,7 @@
 """The permits of this member's journal that were in force during an audit's period."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import TypedDict
 
 from node.api.oversight.audit_entries import AuditEntry, Filter, entry_of
@@ -28,9 +29,11 @@ def permits_in_force(journal: Journal, wanted: Filter) -> Iterator[PermitInForce
     """Those that match the filter. A permit that was stopped and given again appears once for each span."""
     until_ms = TIME_MS_MAX if wanted.until_ms is None else wanted.until_ms
     for last in journal.permits(stopped=True):
-        if not last.data or last.name.kind is Kind.BUDGET:
+        copied = [copy.data for copy in journal.lineage.copies(last.name.id)]
+        if not (last.data or copied) or last.name.kind is Kind.BUDGET:
             continue
-        for permit, start_ms, end_ms in _spans(journal, last.name):
+        for given, start_ms, end_ms in _spans(journal, last.name):
+            permit = replace(given, data=tuple(dict.fromkeys((*given.data, *copied))))
             if max(start_ms, wanted.since_ms) < min(end_ms, until_ms) and _matches(permit, wanted):
                 yield PermitInForce(
                     id=permit.name.id,

@@ -23,7 +23,7 @@ from node.app.folder.audit_trail import FIRST_LINK, AuditTrail, day_of, link
 from node.app.folder.settings import Folder
 from node.app.text.timestamps import iso
 from node.base.types import Digest, OrgId
-from node.core.permits import Journal
+from node.core.permits import Journal, Kind, Name
 from node.edge.storage import SqliteReader
 
 LINE_BYTES_MAX: Final = 4 << 20
@@ -51,6 +51,8 @@ _PROPOSALS: Final = {
     "agreement-drafted": "agreement",
 }
 """For each event that creates something, the field for its id, which is that of the transaction."""
+_WITH_FILES: Final = {"task-proposed": Kind.TASK, "job-proposed": Kind.PROPOSAL}
+"""The proposals that can have files, and the kind of permit under which those leave."""
 _LOCAL_APPROVALS: Final = ("study-resumed", "task-results-released")
 _ANNOTATIONS: Final = ("outcome", "continuing")
 """These lines are reported as part of a transaction's entry."""
@@ -140,10 +142,11 @@ class Report:
         for path in AuditTrail(folder).files():
             self._check(path)
         try:
-            self._evidence = Evidence(journal_of(folder).read())
+            self._journal = journal_of(folder).read()
         except OSError as error:
-            self._evidence = Evidence(Journal())
+            self._journal = Journal()
             self.notes.append(f"The journal cannot confirm that any data left: {error}")
+        self._evidence = Evidence(self._journal)
         for record in (*self._attempts.values(), *self._from_ledger()):
             self._note_decision(record, "")
 
@@ -171,9 +174,23 @@ class Report:
                 ids = (record.subject, str(fields.get("amends", "")), str(fields.get("continues", "")))
                 if names := sorted({name for id_ in ids for name in self._data_of(id_)}):
                     fields["data"] = names
+            self._add_copies(record)
             self._add_labels(record)
             self._confirm(record)
             yield record
+
+    def _add_copies(self, record: Record) -> None:
+        """Only the journal says that a proposal's files are copies of data sets, and who may get them."""
+        if record.event not in _WITH_FILES:
+            return
+        name = Name.of(_WITH_FILES[record.event], record.subject)
+        permit = self._journal.last(name)
+        if permit is None or not (copies := self._journal.lineage.copies(name.id)):
+            return
+        copied = sorted({copy.data for copy in copies})
+        record.fields["data"] = list(dict.fromkeys((*record.data, *copied)))
+        record.fields["files_are_copies_of"] = copied
+        record.fields["files_for"] = list(permit.orgs)
 
     def _confirm(self, record: Record) -> None:
         """Only the journal can say that data left, or that this member honoured a rule's grant."""
