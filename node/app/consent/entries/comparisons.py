@@ -1,7 +1,12 @@
-"""Finds the replacements that a recipient could compare with a version that it has, and so learn who has opted out."""
+"""Finds the versions that a recipient could compare with one that it has, and so learn who has opted out.
+
+One rule covers replacements, and whatever is copied or derived from them at any time. A version *shows who left* if it
+has the rows of a replacement, and the recipient got those rows before, in a version that is now retired. That ends once
+the recipient got the replacement's rows in a version of the same data set.
+"""
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from node.app.consent.entries.shown import Shown
@@ -13,6 +18,9 @@ from node.core.permits.slots import DownloadSlot
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 
+type _Version = tuple[str, Digest]
+"""A data set, and the fingerprint of one of its versions."""
+
 
 class Held(NamedTuple):
     """A version whose key a recipient got."""
@@ -23,40 +31,71 @@ class Held(NamedTuple):
 
 
 def held_predecessor(shown: Shown, data: str, org: OrgId, root: Digest) -> Held | None:
-    """A retired version whose key `org` got, and which has this replacement's rows, also as a copy or a derivative.
-
-    None if there is none, or if `org` already has these rows without the excluded persons.
-    """
+    """The retired version with which `org` could compare this one; None if it doesn't show who left."""
     lineage = shown.journal.lineage
-    if lineage.replacement(root) is None:
+    if not lineage.exclusions():
         return None
-    held = defaultdict[Digest, list[Held]](list)
-    for version in _versions_sent(shown, org):
-        held[lineage.original(version.root)].append(version)
-    outdated = {
-        original: versions[-1]
-        for original, versions in held.items()
-        if all(lineage.retired_by(version.root) for version in versions)
-    }
-    if not outdated:
+    rows = _Rows(shown)
+    earlier = rows.before_opt_outs(data, root)
+    if not earlier:
         return None
-    if lineage.original(root) in held:
-        return outdated.get(lineage.original(root))
-    contents = _contents(shown)
-    own = _sources(lineage, contents, data, root)
-    related = (each for each in outdated.values() if own & _sources(lineage, contents, each.data, each.root))
-    return next(related, None)
+    retired = []
+    for held in _versions_sent(shown, org):
+        if lineage.retired_by(held.root):
+            retired.append(held)
+        elif held.data == data:
+            earlier -= rows.before_opt_outs(held.data, held.root)
+    return next((held for held in reversed(retired) if earlier & rows.versions_in(held.data, held.root)), None)
+
+
+def has_replaced_rows(lineage: Lineage, data: str, root: Digest) -> bool:
+    """Whether a version is a replacement, or is derived from one. It needs no record of the vault."""
+    roots = (root, *(source.root for source in lineage.upstream(data, root)))
+    return any(map(lineage.replacement, roots))
 
 
 def comparison_finding(org: OrgId, held: Held) -> str:
-    """For the replacement of a `held_predecessor`."""
+    """For a version that has a `held_predecessor`."""
     return Message.finding(
         "shows-who-left",
-        "{org} has fetched version {held} of {data}. Comparing it with this replacement shows who has opted out.",
+        "{org} has fetched version {held} of {data}. Comparing it with these rows shows who has opted out.",
         org=org,
         held=held.number,
         data=held.data,
     )
+
+
+class _Rows:
+    """Follows a version's rows to other versions. Without the vault's records, it finds no copies."""
+
+    def __init__(self, shown: Shown) -> None:
+        self._lineage = shown.journal.lineage
+        self._copies: dict[Digest, list[_Version]] = {}
+        by_content = defaultdict[bytes, list[_Version]](list)
+        for version in [] if shown.records is None else shown.records.history():
+            if version.fingerprint:
+                by_content[version.fingerprint].append((f"{shown.org}/{version.name}", version.root))
+                self._copies[version.root] = by_content[version.fingerprint]
+
+    def versions_in(self, data: str, root: Digest) -> set[_Version]:
+        """Those whose rows it has: itself, its sources and its exact copies, and theirs in turn."""
+        found = [(data, root)]
+        for each_data, each_root in found:
+            sources = [(source.data, source.root) for source in self._lineage.upstream(each_data, each_root)]
+            related = dict.fromkeys((*sources, *self._copies.get(each_root, ())))
+            found += [version for version in related if version not in found]
+        return set(found)
+
+    def before_opt_outs(self, data: str, root: Digest) -> set[_Version]:
+        """The retired versions whose rows it has without the excluded persons."""
+        earlier: set[_Version] = set()
+        pending = list(self.versions_in(data, root))
+        for each_data, each_root in pending:
+            if (replacement := self._lineage.replacement(each_root)) is not None:
+                further = self.versions_in(each_data, replacement.parent) - earlier
+                earlier |= further
+                pending += further
+        return {(each_data, each_root) for each_data, each_root in earlier if self._lineage.retired_by(each_root)}
 
 
 def _versions_sent(shown: Shown, org: OrgId) -> Iterator[Held]:
@@ -68,19 +107,3 @@ def _versions_sent(shown: Shown, org: OrgId) -> Iterator[Held]:
     for data, number in sorted(sent):
         if (version := sharing.version(view(shown.state, sharing.NAME), data, number)) is not None:
             yield Held(data, number, version.commitment)
-
-
-def _contents(shown: Shown) -> dict[Digest, set[bytes]]:
-    """For each original version, the content fingerprints that it and its replacements have."""
-    contents = defaultdict[Digest, set[bytes]](set)
-    for version in [] if shown.records is None else shown.records.history():
-        if version.fingerprint:
-            contents[shown.journal.lineage.original(version.root)].add(version.fingerprint)
-    return contents
-
-
-def _sources(lineage: Lineage, contents: Mapping[Digest, set[bytes]], data: str, root: Digest) -> set[bytes]:
-    """What identifies the rows of a version, and of those from which it is derived."""
-    roots = [root, *(source.root for source in lineage.upstream(data, root))]
-    originals = {lineage.original(each) for each in roots}
-    return {content for original in originals for content in (original, *contents.get(original, ()))}

@@ -1,6 +1,6 @@
 """Decides whether a grant covers a version in the vault."""
 
-from node.app.consent.entries.comparisons import held_predecessor
+from node.app.consent.entries.comparisons import has_replaced_rows, held_predecessor
 from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.consent.entries.scopes import scopes_of
 from node.app.consent.entries.shown import Shown
@@ -29,9 +29,7 @@ def is_within_terms(shown: Shown, grant: Permit, number: int, version: Version) 
 
 
 def shows_who_left(shown: Shown, grant: Permit, version: Version) -> bool:
-    """Whether it replaces a version that the recipient has, and no approver of the grant has accepted that."""
-    if shown.journal.lineage.replacement(version.root) is None:
-        return False
+    """Whether the recipient has its rows from before an opt-out, and no approver of the grant has accepted that."""
     for scope in scopes_of(shown.journal, grant.name, version.data):
         if version.number <= scope.newest and scope.includes(version.order[0]):
             return False
@@ -45,7 +43,7 @@ def awaited_version(shown: Shown, grant: Permit) -> int | None:
     is_imported = bool(scopes) and scopes[-1].is_imported
     newest = sharing.data_set(view(shown.state, sharing.NAME), data)
     # The inbox asks often, so most grants must need no record of the vault.
-    if newest is None or not (is_imported or shown.journal.lineage.replacement(newest.commitment)):
+    if newest is None or not (is_imported or has_replaced_rows(shown.journal.lineage, data, newest.commitment)):
         return None
     latest = shown.latest(data)
     terms = permitted_terms(shown.journal, grant)
