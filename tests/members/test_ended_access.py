@@ -163,6 +163,8 @@ async def test_one_command_stops_all_use(tmp_path):
         await cluster.until(lambda: not any(is_granted(cluster, id_) for id_ in ended))
         left = [(permit["kind"], permit["data"]) for permit in await member.permits.list()]
         assert left == [("rule", ["m1/persons", "m1/visits"]), ("grant", ["m1/visits"])]
+        (rule, _) = await member.permits.list()
+        assert rule["blocked"] == [], "m2 can still get visits"
         assert await revocation(cluster, await ask(cluster, "persons")) == declines.NOT_ADMITTED
         assert fields((await member.permits.stop_data("cohort")).notes, "data-unused", "data") == [("m1/cohort",)]
         assert "Stopped all use of visits" in (await command(cluster, "permit", "stop-data", "visits")).output

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.api import FindingError, InvalidArgument
+from node.api import DaemonRefused, FindingError, InvalidArgument
 from node.app.consent.datasets.inspection import uninspected
 from node.app.consent.entries import declines
 from node.app.consent.entries.scopes import scopes_of
@@ -179,11 +179,13 @@ async def test_version_that_the_owner_refuses_leaves_a_copy_usable(tmp_path, way
         assert (await fetched(north, BOOK))["why"].endswith("You have a grant for version 1")
 
         assert (await book.north.data.extract(BOOK, tmp_path / "usable")).version == 1
+        await book.ask()
         await book.west.permits.confirm(grant.hex())
         keys = view(north.up.store.state, access.NAME)
         await book.net.cluster.until(lambda: access.store.sealed(keys, grant, 2))
         with pytest.raises(FindingError, match="your copy of west/book is out of date"):
             await book.north.data.extract(BOOK, tmp_path / "extended")
+        assert (await fetched(north, BOOK))["basis"] == grant.hex()
 
 
 async def test_version_that_arrives_between_two_approvers_needs_both(tmp_path):
@@ -305,6 +307,7 @@ async def test_any_replacement_is_granted_by_accepting_that_it_shows_who_left(tm
         await book.net.cluster.until_height(book.net.west.height)
         assert await book.served(grant) == [1]
         assert await book.waiting() == [f"lepton permit confirm {grant.hex()[:12]}"]
+        await north.up.transfers.retirements.ask(everything=True)
         assert (await fetched(north, BOOK))["why"].endswith("You have a grant for version 1")
         with pytest.raises(FindingError, match="north has fetched version 2"):
             await book.west.permits.confirm(grant.hex())
@@ -322,6 +325,8 @@ async def test_any_replacement_is_granted_by_accepting_that_it_shows_who_left(tm
         assert await book.served(grant) == [3, 5]
         assert await book.rows(4) == ["2,50"]
         assert await book.rows(0) == ["4,70"]
+        with pytest.raises(DaemonRefused, match=Refusal.DATA_RETIRED.value):
+            await book.north.sharing.fetch(BOOK, version=2)
 
 
 async def test_replacement_of_a_copy_shows_who_left_too(tmp_path):

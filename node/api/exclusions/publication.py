@@ -58,9 +58,12 @@ async def usable_numbers(
         session.say(
             Message.note(
                 "replacement-granted",
-                "Version {number} is retired, so version {replacement} stands for it.",
+                "Version {number} is retired, so version {replacement} stands for it. The ledger doesn't show that, so "
+                "tell {org} to run: {lepton data fetch} {data} --version {replacement}",
                 number=number,
                 replacement=each.number,
+                org=recipient,
+                data=data,
             )
         )
     current = {number: each.number for number, each in successors.items() if each.number is not None}

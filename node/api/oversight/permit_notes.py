@@ -31,8 +31,11 @@ def reach_of(folder: Path) -> Reach:
     return Reach(journal_of(Folder(folder)).read(), policy_of(read_settings(folder)), lambda _: USABLE)
 
 
-def held_back(reach: Reach, item: Item) -> Iterator[tuple[OrgId, str]]:
-    """The recipients that get nothing under a permit in force, each with the reason."""
+def held_back(reach: Reach, item: Item) -> Iterator[tuple[OrgId | None, str]]:
+    """The recipients that get nothing under a permit in force, each with the reason.
+
+    The recipient is None if it can still get another of a rule's data sets.
+    """
     permit = item.permit
     if item.state != "active":
         return
@@ -45,7 +48,8 @@ def held_back(reach: Reach, item: Item) -> Iterator[tuple[OrgId, str]]:
             bar = Message.note(
                 "recipient-barred", "{org} is barred from automatic grants of {data}.", org=org, data=data
             )
-            yield org, bar
+            has_others = any(admits(reach.journal, permit, other, org) for other in permit.data)
+            yield None if has_others else org, bar
         elif not may_allow(permit.terms, org):
             yield org, Message.note("rule-refuses", "Its conditions refuse every request of {org}.", org=org)
 

@@ -41,7 +41,7 @@ def summary_of(reach: Reach, item: Item) -> PermitSummary:
     permit = item.permit
     stop = stop_of(journal, permit.name)
     blocks = list(held_back(reach, item))
-    blocked = [org for org, _ in blocks]
+    blocked = [org for org, _ in blocks if org is not None]
     reasons = dict.fromkeys([*(reason for _, reason in blocks), *data_notes(reach, item)])
     summary: PermitSummary = {
         "id": permit.name.id,

@@ -70,6 +70,10 @@ class Transfers:
                 Message.of("the ledger has no data set {data}; to list them: {lepton data list}", data=data)
             )
         number = version or self._newest_covered(data, basis, newest.number)
+        if self._is_retired(data, number):
+            raise OperatorRefusal(
+                f"cannot fetch version {number} of {data}: {Refusal.DATA_RETIRED.value}{self._successor(data, number)}"
+            )
         for download in await self.arrivals():
             has_new_basis = download["state"] == "here" and basis.hex() not in ("", download["basis"])
             if (download["data"], download["version"]) == (data, number) and not download["why"] and not has_new_basis:
@@ -163,7 +167,18 @@ class Transfers:
         version = sharing.version(view(self._state, sharing.NAME), data, number)
         if version is not None:
             expected = [basis for basis in expected if not access.unlisted_columns(self._terms(basis), version)]
-        return max(expected or covering, key=lambda basis: _preference(self._terms(basis), number))
+        return max(expected or covering, key=lambda basis: self._preference(basis, number))
+
+    def _preference(self, grant: Basis, number: int) -> tuple[bool, ...]:
+        """A grant that no rule can still refuse comes first, and then the one that allows more.
+
+        Only the owner knows which versions a grant covers. So among equals, one under which it has issued the version's
+        key comes first, and then one that names its versions.
+        """
+        terms = self._terms(grant)
+        allows = Operation.DOWNLOAD in terms.operations, Operation.TRAIN in terms.operations
+        has_key = access.store.sealed(view(self._state, access.NAME), grant.id, number) is not None
+        return not terms.needs_ruling(number), *allows, has_key, terms.versions is not None
 
     def _require_signed(self, data: str) -> None:
         """Raise `OperatorRefusal` if this member has signed an agreement on the data set that others have yet to."""
@@ -219,15 +234,6 @@ class Transfers:
 
     def _is_valid(self, basis: Basis) -> bool:
         return access.grant_refusal(self._state, basis.id, time_ms=now_ms(self._state)) is None
-
-
-def _preference(terms: access.GrantTerms, number: int) -> tuple[bool, ...]:
-    """A grant that no rule can still refuse comes first, and then the one that allows more.
-
-    Among equals, one that names the version comes first: only the owner knows which versions the others cover.
-    """
-    allows = Operation.DOWNLOAD in terms.operations, Operation.TRAIN in terms.operations
-    return not terms.needs_ruling(number), *allows, terms.versions is not None
 
 
 def _not_fetchable(data: str, terms: access.GrantTerms) -> OperatorRefusal:

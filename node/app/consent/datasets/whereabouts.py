@@ -161,7 +161,9 @@ def _attachments(store: TaskStore, shown: Shown, data_sets: Collection[str]) -> 
             running = _running_tasks(store, shown)
             needed = {path for task in running for path in _stored_inputs(store, task)}
             leftovers = tuple(path for path in _stored_inputs(store, permit) if path not in needed)
-            yield Attachment(data, permit, permit in running, leftovers)
+            # The ledger may not have the stop yet.
+            is_running = permit in running and shown.journal.stop(permit.name) is None
+            yield Attachment(data, permit, is_running, leftovers)
 
 
 def _running_tasks(store: TaskStore, shown: Shown) -> list[Permit]:
