@@ -134,6 +134,17 @@ async def open_stored(
     return TableSource(f"{table}, version {stored.number}", stored.kind, stored.plain_bytes, lambda: vault.open(stored))
 
 
+async def record_converted(session: Session, table: str, version: int | None, out: Path) -> None:
+    """Have the limits of fetched rows follow them into `out`, which was converted from what `open_table` opened."""
+    from node.app.consent.datasets.fetched_exports import record_conversion
+    from node.app.consent.datasets.lineage import lineage_of
+
+    vault = await session.vault()
+    stored = _stored_table(vault, table, version)
+    lineage = await run_in_thread(lambda: lineage_of(Folder(session.folder)))
+    await run_in_thread(lambda: record_conversion(vault, lineage, session.settings.org_id, stored, out))
+
+
 def _stored_table(vault: Vault, table: str, version: int | None) -> Version:
     try:
         records, name = vault.records_of(table)

@@ -20,7 +20,7 @@ from node.api.sharing import Sharing
 from node.api.tables import registered_schema
 from node.app.authoring.files.checks.data import description_problems
 from node.app.authoring.files.checks.values import name_problems
-from node.app.consent.datasets.exclusions import versions_among
+from node.app.consent.datasets.fetched_exports import export_sizes, exported_versions
 from node.app.consent.entries.contents import contents_of
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
@@ -107,14 +107,13 @@ async def register_version(
 
 def _lost_limits(vault: Vault, name: str, content: Content) -> Iterator[str]:
     """A fetched data set is bound by its grant, but an export that is added again has none."""
-    bound = [each for each in vault.look()[0] if each.received is not None]
-    if all(each.plain_bytes != content.plain_bytes for each in bound):
+    if content.plain_bytes not in export_sizes(vault):
         return
     identity = (content.plain_bytes, _sha256(content))
-    for data in sorted({each.data for _, each in versions_among(vault, bound, [identity])}):
+    for data in sorted({data for data, _ in exported_versions(vault, [identity])}):
         yield Message.finding(
             "copy-loses-limits",
-            "{name} would be an exact copy of {data}, but count as your own data. Lepton would not hold it to the "
+            "{name} would be a copy of {data}, but count as your own data. Lepton would not hold it to the "
             "purposes and grants of those rows' sources, even after a grant has ended. Use {data} instead",
             name=name,
             data=data,

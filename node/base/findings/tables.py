@@ -19,8 +19,8 @@ DECLARED: Final = (
     Declaration(
         "copy-loses-limits",
         Outcome.STOPS,
-        "The file is an exact copy of fetched data, but would count as your own, free of its grant. Use the fetched "
-        "data set.",
+        "The file is an unchanged export of fetched data, but would count as your own, free of its grant. Use the "
+        "fetched data set.",
     ),
     Declaration(
         "copy-outdated",

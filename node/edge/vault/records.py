@@ -6,6 +6,7 @@ against the version's Merkle root on every read.
 
 import base64
 import binascii
+import hashlib
 import json
 import os
 import re
@@ -215,6 +216,15 @@ class Records:
     def traces(self) -> list[Trace]:
         """Those of all removed versions. A replica may have brought one back since."""
         return list(filter(None, map(read_trace, sorted(self._folder.glob("*/*.removed")))))
+
+    def keep_export(self, trace: Trace) -> None:
+        """Store the trace of a file that was converted from the version `trace.root`. Raises `OSError`."""
+        encoded = encode(trace)
+        self._write(self._folder / trace.name / f"{hashlib.sha256(encoded).hexdigest()}.exported", encoded)
+
+    def exports(self) -> list[Trace]:
+        """Those of `keep_export`. They outlast their versions."""
+        return list(filter(None, map(read_trace, sorted(self._folder.glob("*/*.exported")))))
 
     def history(self) -> list[Version | Trace]:
         """The readable and the removed versions of all data sets."""

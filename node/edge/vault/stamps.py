@@ -1,10 +1,10 @@
-"""Detects changes to a vault's own data sets without reading their records."""
+"""Detects changes to a vault's data sets without reading their records."""
 
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-_PLACES: Final = ("sets/*", "originals/*.originals", "exclusions/*.ids", "exclusions/retired")
+_PLACES: Final = ("sets/*", "received/sets/*/*", "originals/*.originals", "exclusions/*.ids", "exclusions/retired")
 
 
 def content_stamp(vault: Path) -> frozenset[tuple[str, int]]:

@@ -36,7 +36,7 @@ from node.edge.vault.exclusions import ExclusionStore
 from node.edge.vault.extraction import VersionReader
 from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
 from node.edge.vault.locations import Credentials, check_credentials, redact, without_credentials
-from node.edge.vault.originals import Originals
+from node.edge.vault.originals import Identity, Originals
 from node.edge.vault.pauses import Pauses
 from node.edge.vault.places import Places
 from node.edge.vault.records import CHUNKS, RECEIVED, Damage, Records, Version, WriteFile, received_owners
@@ -118,6 +118,10 @@ class Vault:
         Each owner has its own chunk folder, so that it cannot claim or delete another's chunks by listing them.
         """
         return Records(self._folder, owner, self._write, is_received=True)
+
+    def fetched_owners(self) -> list[OrgId]:
+        """The members from which data sets were fetched, sorted."""
+        return received_owners(self._folder)
 
     def all_received(self) -> list[Version]:
         """All versions that were fetched from others. Raises `VersionDamaged`."""
@@ -400,6 +404,12 @@ class Vault:
         self.require_usable(version)
         return self._reader(version).extract(folder, progress)
 
+    def record_export(self, version: Version, file: Identity) -> None:
+        """Store the trace of a file that was converted from a version. Raises `OSError`."""
+        size, sha256 = file
+        records, _ = self.records_of(version.data)
+        records.keep_export(Trace(version.name, version.root, b"", size, self.sealer.seal(version.root.hex(), sha256)))
+
     def remove(self, version: Version) -> OrphanCleanup:
         """Delete a version with its record, key and chunks.
 
@@ -408,10 +418,9 @@ class Vault:
         """
         records = self.records if version.received is None else self.received(version.owner)
         sealed_sha256 = b""
-        if version.received is None:
-            # A version that cannot be read must still be removable.
-            with suppress(VaultError, OSError):
-                sealed_sha256 = self.sealer.seal(version.root.hex(), self.sha256(version, brief=True))
+        # A version that cannot be read must still be removable.
+        with suppress(VaultError, OSError):
+            sealed_sha256 = self.sealer.seal(version.root.hex(), self.sha256(version, brief=True))
         return self._remove(records, version, version.place, version.digests, sealed_sha256)
 
     def remove_damaged(self, damage: Damage) -> OrphanCleanup:

@@ -1,4 +1,4 @@
-"""Recognizes copies of this member's data sets among the files that its tasks and jobs send to other members.
+"""Recognizes copies of own and fetched data sets among the files of this member's tasks and jobs.
 
 Recognizing needs the vault's key, so the journal records each copy for `permit_status`. Methods raise `OSError`,
 and `Deferred` while a thread compares the files.
@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Final
 
 from node.app.consent.datasets.exclusions import paused_sizes, ruled_out, versions_among
+from node.app.consent.datasets.fetched_exports import exported_versions, has_fetched_rows
 from node.app.consent.datasets.permit_status import copy_status
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.lifecycle.store import journal_of
@@ -54,20 +55,20 @@ class Attachments:
         if permit.name.kind is Kind.TASK:
             terms = decode(tasks.Propose, permit.terms)
             if permit.orgs or not terms.sources:
-                return self.of_task(id_, terms, terms.inputs)
+                return self.of_task(id_, terms, terms.inputs, is_sent=bool(permit.orgs))
         if permit.name.kind is Kind.PROPOSAL and permit.orgs:
             job = training.job(view(state, training.CONTRACT), id_)
             return USABLE if job is None else self.of_job(job)
         return USABLE
 
-    def of_task(self, id_: Digest, terms: tasks.Propose, requested: Digest) -> DataStatus:
+    def of_task(self, id_: Digest, terms: tasks.Propose, requested: Digest, *, is_sent: bool = True) -> DataStatus:
         """That of a task's files, as they were before any was split."""
         files = set(self._task_store.origins(terms.inputs))
         if not files:
             # Release 0.6.0 kept no list.
             with suppress(FileNotFoundError):
                 files.add((self._task_store.input(requested.hex()).stat().st_size, requested))
-        return self._status(Name.of(Kind.TASK, id_), files)
+        return self._status(Name.of(Kind.TASK, id_), files, is_sent=is_sent)
 
     def of_job(self, job: training.JobView) -> DataStatus:
         """That of the extra files that a job shares."""
@@ -75,9 +76,9 @@ class Attachments:
         if program is None or not program.shared:
             return USABLE
         files = [(size, Digest(bytes.fromhex(program.files[name]))) for name, size in program.shared.items()]
-        return self._status(Name.of(Kind.PROPOSAL, job.id), files)
+        return self._status(Name.of(Kind.PROPOSAL, job.id), files, is_sent=True)
 
-    def _status(self, name: Name, files: Collection[Identity]) -> DataStatus:
+    def _status(self, name: Name, files: Collection[Identity], *, is_sent: bool) -> DataStatus:
         if not files:
             return USABLE
         try:
@@ -86,7 +87,12 @@ class Attachments:
             return DataStatus(Condition.PAUSED, f"its files cannot be compared with the vault: {error}")
         copies = [replace(copy, permit=name.id) for copy in copies]
         self._journal.reconcile(lambda journal: [one for one in copies if one not in journal.lineage.copies(name.id)])
-        recorded = self._journal.read().lineage.copies(name.id)
+        lineage = self._journal.read().lineage
+        recorded = lineage.copies(name.id)
+        for copy in recorded:
+            if is_sent and has_fetched_rows(lineage, self._statuses.org, copy.data):
+                reason = f"one of its files is a copy of {copy.data}, and only their owner may share fetched rows"
+                return DataStatus(Condition.FORBIDDEN, reason)
         return all_of([*(copy_status(self._statuses, copy) for copy in recorded), *map(self._pause_status, paused)])
 
     def _comparison(self, files: frozenset[Identity]) -> _Comparison:
@@ -120,6 +126,7 @@ class Attachments:
         sources |= {name for file, name in ruled_out(vault, {size for size, _ in files}).items() if file in files}
         unknown = files - {file for _, file in latest}
         sources |= {trace.name for _, trace in versions_among(vault, vault.records.traces(), unknown)}
+        copies += [Copy("", data, root) for data, root in exported_versions(vault, unknown)]
         return copies + [Copy("", vault.full_name(name), None) for name in sorted(sources)]
 
     def _pause_status(self, name: str) -> DataStatus:
