@@ -7,12 +7,12 @@ import pytest
 
 from node.learning.spec import families
 from node.learning.spec.families import Feature
-from tests.tools.manual import ROOT, chart, site
+from tests.tools.manual import ROOT, chart
 from tests.tools.manual.docstrings import anchor
 
 DOCS = ROOT / "docs"
 NAMED_PAGE = re.compile(r"(?<![\w/.-])(?:\.\./)*docs/([\w/-]+\.md)(?:#([\w-]+))?")
-RELEASED = ROOT / "tests/cluster/released"
+RELEASED_LINKS = ROOT / "tests/cluster/released/d1f2e36.links.txt"
 FAMILY_ROWS = {
     "Table model": families.TABULAR,
     "Trees": families.TREES,
@@ -30,15 +30,6 @@ def exists(page, heading):
     if not (DOCS / page).is_file():
         return False
     return not heading or heading in map(anchor, re.findall(r"^#+ (.*)$", (DOCS / page).read_text(), re.MULTILINE))
-
-
-def released_links():
-    """The pages and headings that the code of any release names."""
-    return {link for path in RELEASED.glob("*.links.txt") for link in NAMED_PAGE.findall(path.read_text())}
-
-
-def has_earlier_anchor(page, heading):
-    return (DOCS / page).is_file() and f'<a id="{heading}"></a>' in (DOCS / page).read_text()
 
 
 def test_tutorials_have_fewer_than_800_words():
@@ -62,25 +53,11 @@ def test_pages_and_headings_named_in_the_code_exist():
     assert sorted(found for found in named if not exists(*found[1:])) == []
 
 
-def test_links_of_released_versions_resolve():
-    releases = {path.name.partition(".")[0] for path in RELEASED.glob("*.tar.xz")}
-    listed = {path.name.partition(".")[0] for path in RELEASED.glob("*.links.txt")}
+def test_links_that_the_previous_release_prints_resolve():
+    links = set(NAMED_PAGE.findall(RELEASED_LINKS.read_text()))
 
-    broken = [link for link in released_links() if not exists(*link) and not has_earlier_anchor(*link)]
-
-    assert listed == releases
-    assert len(released_links()) > 100
-    assert sorted(broken) == []
-
-
-def test_only_released_versions_link_to_moved_pages():
-    moved = {path.removeprefix("docs/") for path in site.moved_pages(ROOT)}
-    linked = set()
-    for page in [ROOT / "README.md", *DOCS.glob("**/*.md")]:
-        linked |= {(page.parent / target).resolve() for _, target, _ in site.LINK.findall(page.read_text())}
-
-    assert moved <= {page for page, _ in released_links()}
-    assert {page for page in moved if DOCS / page in linked} == set()
+    assert len(links) > 100
+    assert sorted(link for link in links if not exists(*link)) == []
 
 
 def test_table_of_protections_matches_the_model_families():

@@ -1,4 +1,4 @@
-"""Every command, option, Python name, JSON key, HTTP method and R export of a released version is still there."""
+"""Every command, option, Python name, JSON key, HTTP method and R export of the previous release is still there."""
 
 import inspect
 import json

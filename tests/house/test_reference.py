@@ -80,7 +80,7 @@ def test_index_lists_every_page_once():
     listed = Counter(path for pages in site.navigation(ROOT).values() for path in pages.values())
     pages = {path.relative_to(ROOT).as_posix() for path in ROOT.glob("docs/**/*.md") if path.parent.name != "internals"}
 
-    assert {page for page in pages - {site.INDEX, *site.moved_pages(ROOT)} if listed[page] != 1} == set()
+    assert {page for page in pages - {site.INDEX} if listed[page] != 1} == set()
 
 
 def test_site_navigation_follows_the_headings_of_the_index(tmp_path):

@@ -21,8 +21,6 @@ SOURCES = (
     "node/**/*.md",
 )
 INDEX = "docs/index.md"
-MOVED = "# This page has moved\n"
-"""The title of a page that only keeps the links of released versions working. The navigation omits such pages."""
 STYLE = ".md-grid { max-width: 76rem; } .md-typeset td code { word-break: normal; }"
 """Makes room for the reference tables, and doesn't break the names in them."""
 
@@ -56,12 +54,6 @@ def navigation(root: Path) -> dict[tuple[str, ...], dict[str, str]]:
     return sections
 
 
-def moved_pages(root: Path) -> list[str]:
-    """The paths from `root` of the pages that only say where their text is now."""
-    pages = sorted(root.glob("docs/*.md"))
-    return [page.relative_to(root).as_posix() for page in pages if page.read_text("utf-8").startswith(MOVED)]
-
-
 def _adapt(root: Path, name: str, names: set[str]) -> str:
     def link(found: re.Match[str]) -> str:
         target = posixpath.normpath(posixpath.join(posixpath.dirname(name), found[2]))
@@ -90,7 +82,7 @@ def _configuration(root: Path) -> dict[str, Any]:
         "strict": True,
         "use_directory_urls": False,
         "nav": menus[()],
-        "not_in_nav": "\n".join(["/node/*/", *moved_pages(root)]),
+        "not_in_nav": "/node/*/",
         "validation": dict.fromkeys(("omitted_files", "absolute_links", "unrecognized_links", "anchors"), "warn"),
         "extra_css": ["style.css"],
         "theme": {

@@ -26,15 +26,6 @@ PROGRESS = BUILD / "release-progress"
 """For each setup, the tests that have passed in the last run of the whole release tier."""
 _FILTERS = ("-k", "-m", "--lf", "--last-failed")
 _NEEDING_TERMINAL = {"-s", "--pdb", "--trace"}
-_EARLIER_SUITES = {
-    "default": f"--suite {QUICK}",
-    "extended": f"--suite {CI} --skip-earlier --with {PLAIN.name}",
-    "long": "--long",
-    "integrations-long": "--long --with integrations",
-    "r-long": "--long --with r",
-    **{name: f"--with {name}" for name in SETUPS},
-}
-"""Other names that `--suite` accepts, and the options that they stand for."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,15 +64,8 @@ def parse(words: Sequence[str], description: str = "") -> Plan:
     """The plan for a command line."""
     parser = _parser(description)
     options, arguments = parser.parse_known_args(words)
-    if options.suite in _EARLIER_SUITES:
-        meaning = _EARLIER_SUITES[options.suite].split()
-        options.suite = None
-        parser.parse_args(meaning, options)
-
     setups = _chosen_setups(options, arguments)
-    if options.long:
-        tiers = (RELEASE,)
-    elif options.suite:
+    if options.suite:
         tiers = up_to(options.suite)
     elif options.setup or _selects_tests(arguments):
         tiers = up_to(RELEASE if setups[0].tier == RELEASE else CI)
@@ -134,7 +118,7 @@ def _chosen_setups(options: argparse.Namespace, arguments: Sequence[str]) -> tup
             names = ", ".join(sorted(owner.name for owner in owners))
             sys.exit(f"These tests need different setups ({names}). Run the tests of each separately.")
         return tuple(owners) or (PLAIN,)
-    if options.suite and not options.long:
+    if options.suite:
         return tuple(setup for setup in SETUPS.values() if setup.tier in up_to(options.suite))
     return (PLAIN,)
 
@@ -149,12 +133,10 @@ def _parser(description: str) -> argparse.ArgumentParser:
         allow_abbrev=False,
     )
     add = parser.add_argument
-    add("--suite", choices=[*TIERS, *_EARLIER_SUITES], metavar="TIER", help=f"one of {', '.join(TIERS)}")
+    add("--suite", choices=TIERS, metavar="TIER", help=f"one of {', '.join(TIERS)}")
     add("--with", dest="setup", choices=SETUPS, metavar="NAME", help="run only the tests that need this program")
     add("--skip-earlier", action="store_true", help="leave out the tests of the earlier tiers")
     add("--resume", action="store_true", help="leave out what passed in the last run of the release tier")
-    add("--quick", dest="suite", action="store_const", const=QUICK, help=argparse.SUPPRESS)
-    add("--long", action="store_true", help=argparse.SUPPRESS)
     return parser
 
 

@@ -9,10 +9,6 @@ from tests.tools.suites.table import SETUPS
 from tests.tools.suites.tiers import tiers_of_file
 
 IN_CI = "integrations sandbox gpu r none"
-EARLIER_NAMES = (
-    "default extended sandbox gpu integrations r long integrations-long r-long mps cuda minimums browser dask slurm "
-    "clouds networks containers manifests mariadb mlflow programs laptop package release"
-)
 
 
 def arguments_for(line):
@@ -38,15 +34,6 @@ def arguments_for(line):
         ("tests", "quick ci", "none"),
         ("tests/external/r/", "quick ci", "r"),
         (f"{ROOT}/tests/external/flower/test_adapter.py::test_one tests/external/oracles", "quick ci", "integrations"),
-        ("--quick", "quick", "none"),
-        ("--suite default", "quick", "none"),
-        ("--suite extended", "ci", "none"),
-        ("--suite long", "release", "none"),
-        ("--long", "release", "none"),
-        ("--long tests/external/flower", "release", "integrations"),
-        ("--suite r --long", "release", "r"),
-        ("--suite r-long -k mice", "release", "r"),
-        ("--suite sandbox", "quick ci", "sandbox"),
     ],
 )
 def test_command_line_selects_tiers_and_setups(line, tiers, setups):
@@ -54,10 +41,6 @@ def test_command_line_selects_tiers_and_setups(line, tiers, setups):
 
     assert " ".join(plan.tiers) == tiers
     assert " ".join(setup.name for setup in plan.setups) == setups
-
-
-def test_every_earlier_name_of_a_suite_is_accepted():
-    assert all(parse(["--suite", name]).setups for name in EARLIER_NAMES.split())
 
 
 def test_paths_of_two_setups_are_rejected():
