@@ -36,7 +36,7 @@ from node.edge.vault.exclusions import ExclusionStore
 from node.edge.vault.extraction import VersionReader
 from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
 from node.edge.vault.locations import Credentials, check_credentials, redact, without_credentials
-from node.edge.vault.originals import Identity, Originals
+from node.edge.vault.originals import Originals
 from node.edge.vault.pauses import Pauses
 from node.edge.vault.places import Places
 from node.edge.vault.records import CHUNKS, RECEIVED, Damage, Records, Version, WriteFile, received_owners
@@ -119,19 +119,19 @@ class Vault:
         """
         return Records(self._folder, owner, self._write, is_received=True)
 
-    def fetched_owners(self) -> list[OrgId]:
-        """The members from which data sets were fetched, sorted."""
-        return received_owners(self._folder)
+    def received_of_all(self) -> list[Records]:
+        """The records of each member from which data sets were fetched."""
+        return [self.received(owner) for owner in received_owners(self._folder)]
 
     def all_received(self) -> list[Version]:
         """All versions that were fetched from others. Raises `VersionDamaged`."""
-        by_owner = self._received_of_all()
+        by_owner = self.received_of_all()
         return [version for records in by_owner for name in records.names() for version in records.versions(name)]
 
     def look(self) -> tuple[list[Version], list[Damage]]:
         """All versions, own ones first, and those whose record is damaged."""
         results = [
-            records.look(name) for records in (self.records, *self._received_of_all()) for name in records.names()
+            records.look(name) for records in (self.records, *self.received_of_all()) for name in records.names()
         ]
         return [v for versions, _ in results for v in versions], [d for _, damages in results for d in damages]
 
@@ -146,7 +146,7 @@ class Vault:
     def sweep_common_received(self) -> None:
         """Delete the chunks of unfinished fetches from before 0.4.0. Raises `OSError`, `VersionDamaged`."""
         if Path(self._common_received_place).exists():
-            ChunkStorage(self._common_received_place).delete_all_except(_digests_in(*self._received_of_all()))
+            ChunkStorage(self._common_received_place).delete_all_except(_digests_in(*self.received_of_all()))
 
     def full_name(self, name: str) -> str:
         """`owner/name` for one of this member's data sets."""
@@ -404,12 +404,6 @@ class Vault:
         self.require_usable(version)
         return self._reader(version).extract(folder, progress)
 
-    def record_export(self, version: Version, file: Identity) -> None:
-        """Store the trace of a file that was converted from a version. Raises `OSError`."""
-        size, sha256 = file
-        records, _ = self.records_of(version.data)
-        records.keep_export(Trace(version.name, version.root, b"", size, self.sealer.seal(version.root.hex(), sha256)))
-
     def remove(self, version: Version) -> OrphanCleanup:
         """Delete a version with its record, key and chunks.
 
@@ -483,12 +477,9 @@ class Vault:
         wanted = self._referenced() if journals else set()
         return [sweep(journal, wanted, self._places, self._storage_to_sweep) for journal in journals]
 
-    def _received_of_all(self) -> list[Records]:
-        return [self.received(owner) for owner in received_owners(self._folder)]
-
     def _referenced(self) -> set[Digest]:
         """The chunks of all versions. Not grouped by location, because one folder can have several names."""
-        return _digests_in(self.records, *self._received_of_all())
+        return _digests_in(self.records, *self.received_of_all())
 
     def _reader(self, version: Version, *, brief: bool = False) -> VersionReader:
         key = AESGCM(self.key_of(version))

@@ -23,8 +23,11 @@ def has_fetched_rows(lineage: Lineage, org: OrgId, data: str) -> bool:
 
 def record_conversion(vault: Vault, lineage: Lineage, org: OrgId, version: Version, file: Path) -> None:
     """Remember a file that was converted from a version, if that has fetched rows."""
-    if has_fetched_rows(lineage, org, version.data):
-        vault.record_export(version, identity_of(file))
+    if not has_fetched_rows(lineage, org, version.data):
+        return
+    size, sha256 = identity_of(file)
+    records, _ = vault.records_of(version.data)
+    records.keep_export(Trace(version.name, version.root, b"", size, vault.sealer.seal(version.root.hex(), sha256)))
 
 
 def export_sizes(vault: Vault) -> set[int]:
@@ -39,7 +42,6 @@ def exported_versions(vault: Vault, files: Collection[Identity]) -> list[tuple[s
 
 def _known(vault: Vault) -> list[tuple[str, Version | Trace]]:
     known: list[tuple[str, Version | Trace]] = [(vault.full_name(each.name), each) for each in vault.records.exports()]
-    for owner in vault.fetched_owners():
-        records = vault.received(owner)
-        known += [(f"{owner}/{each.name}", each) for each in (*records.history(), *records.exports())]
+    for records in vault.received_of_all():
+        known += [(f"{records.owner}/{each.name}", each) for each in (*records.history(), *records.exports())]
     return known
