@@ -217,11 +217,23 @@ class Statuses:
         return USABLE
 
     def _identical(self, data: str, root: Digest | None) -> list[Version | Trace]:
-        """The versions that have this one's content; none unless another data set has it too."""
+        """The versions that have this one's content; none unless another data set has it too.
+
+        An opt-out cannot replace a removed original, so the replacement of its copy keeps the earlier version's.
+        """
         if root is None or (version := self._stored(data, root)) is None or not version.fingerprint:
             return []
-        versions = self.contents().get(version.fingerprint, [])
-        return versions if any(each.name != version.name for each in versions) else []
+        contents = self.contents()
+        versions = contents.get(version.fingerprint, [])
+        lineage = lineage_of(self.folder)
+        while all(each.name == version.name for each in versions):
+            if (replacement := lineage.replacement(root)) is None:
+                return []
+            root = replacement.parent
+            earlier = next((same for same in contents.values() if any(each.root == root for each in same)), [])
+            # As traces, they pass on the limits of their data sets, but not their own retirement.
+            versions = [Trace(each.name, each.root, each.fingerprint, each.plain_bytes, b"") for each in earlier]
+        return versions
 
     def _data_sets(self, versions: Sequence[Version | Trace]) -> set[str]:
         return {f"{self.org}/{version.name}" for version in versions}
