@@ -161,8 +161,9 @@ async def test_person_extends_a_grant_to_a_further_column(tmp_path):
 
         questions = []
         async with book.net.west.connect(confirm=questions.append) as west:
-            await west.permits.confirm(grant.hex())
+            outcome = await west.permits.confirm(grant.hex())
         assert "further columns: name" in questions[-1].notes
+        assert "Further columns: name" in outcome.notes
 
 
 @pytest.mark.parametrize("way", sample(["request", "rule"], "request"))
@@ -308,7 +309,8 @@ async def test_any_replacement_is_granted_by_accepting_that_it_shows_who_left(tm
         assert await book.served(grant) == [1]
         assert await book.waiting() == [f"lepton permit confirm {grant.hex()[:12]}"]
         await north.up.transfers.retirements.ask(everything=True)
-        assert (await fetched(north, BOOK))["why"].endswith("You have a grant for version 1")
+        advice = "An opt-out has retired version 2, so ask for its replacement. You have a grant for version 1"
+        assert (await fetched(north, BOOK))["why"].endswith(advice)
         with pytest.raises(FindingError, match="north has fetched version 2"):
             await book.west.permits.confirm(grant.hex())
         await book.west.permits.confirm(grant.hex(), accept=["shows-who-left"])

@@ -22,7 +22,8 @@ def exposure(session: Session, places: Whereabouts) -> Iterator[str]:
         yield Message.finding(
             "copies-expose-excluded",
             "{orgs} may have an earlier version of {data}. Its replacement would show who was excluded, so a member "
-            "that has fetched the earlier one gets it only after: {lepton permit confirm}",
+            "that has fetched the earlier one gets it only if you extend its grant to the earlier one's number: "
+            "{lepton permit confirm} ID --version NUMBER",
             orgs=", ".join(orgs),
             data=data,
         )

@@ -101,16 +101,18 @@ def prepare(
     journal = reach.journal
     content = _content(journal, entries)
     rows = _rows(reach, permit)
+    extension: list[Row] = []
     if version is not None:
         later = "" if reviews[0].scope.last is not None else ", and later ones with no further column"
-        rows.append(("extension", f"It will also cover version {version}{later}."))
+        extension.append(("extension", f"It will also cover version {version}{later}."))
         scopes = scopes_of(journal, permit.name, reviews[0].data)
         # The columns of an extension to one other version are new to this one.
         known = covered_columns(scope for scope in scopes if scope.last is None)
         reviewed = reviews[0].scope.columns or ()
         further = [] if known is None else [name for name in reviewed if name not in known]
         if further:
-            rows.append(("further columns", one_line(", ".join(further))))
+            extension.append(("further columns", one_line(", ".join(further))))
+    rows += extension
     rows += [(f"columns of {review.data}", one_line(review.columns_text)) for review in reviews]
     brought = {entry.name: entry for entry in entries if isinstance(entry, Permit)}
     for name in permit.requires:
@@ -144,6 +146,7 @@ def prepare(
         kind="permit", subject=permit.name.id, title=title, terms=tuple(rows), content=content, arguments=arguments
     )
     findings = tuple(finding for review in reviews for finding in review.findings)
+    notes += tuple(f"{label.capitalize()}: {text}" for label, text in extension)
     return Confirmation(permit, entries, decision, notes, findings)
 
 

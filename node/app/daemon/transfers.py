@@ -51,7 +51,7 @@ class Transfers:
             if download["state"] == "here" and end_of(self._state, grant, now_ms(self._state)):
                 download["why"] = "its grant has ended"
             elif Refusal.OTHER_VERSION.value in download["why"]:
-                download["why"] += self._alternative(download["data"], download["version"])
+                download["why"] += self._alternative(download["data"], download["version"], grant)
             elif Refusal.DATA_RETIRED.value in download["why"]:
                 download["why"] += self._successor(download["data"], download["version"])
         return downloads
@@ -203,12 +203,20 @@ class Transfers:
         covered = [latest_covered(self._state, grant, newest, now_ms(self._state)) for grant in grants]
         return max(covered, default=0) or newest
 
-    def _alternative(self, data: str, refused: int) -> str:
-        """What to append to the owner's refusal of a version that the grant doesn't cover."""
-        known = {number for grant in self._fetchable(data) for number in known_versions(self._state, grant)}
-        usable = [number for number in known if number != refused and not self._is_retired(data, number)]
-        advice = f". {data_owner(data)} can also extend the grant"
-        return f"{advice}. You have a grant for version {max(usable)}" if usable else advice
+    def _alternative(self, data: str, refused: int, tried: Digest) -> str:
+        """What to append to the owner's refusal of a version that the grant `tried` doesn't cover."""
+        grants = self._fetchable(data)
+        known = {number for grant in grants for number in known_versions(self._state, grant)} - {refused}
+        retired = {number for number in known if self._is_retired(data, number)}
+        advice = [f"{data_owner(data)} can also extend grant {tried.hex()[:12]}"]
+        for other in grants:
+            if other.id != tried and self._terms(other).covers(refused):
+                advice.append(f"To try your other grant, add --basis {other.id.hex()}")
+        if retired:
+            advice.append(f"An opt-out has retired version {max(retired)}, so ask for its replacement")
+        if known - retired:
+            advice.append(f"You have a grant for version {max(known - retired)}")
+        return "".join(f". {sentence}" for sentence in advice)
 
     def _is_retired(self, data: str, number: int) -> bool:
         version = sharing.version(view(self._state, sharing.NAME), data, number)

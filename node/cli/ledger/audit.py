@@ -154,14 +154,14 @@ def _report_ledger(parts: Iterator[Audit], out: Path | None, *, json: bool) -> N
 def show_audit(report: dict[str, Any]) -> None:
     """Print an audit's grants, transactions, completeness checks and limitations."""
     subject = report["data"] or report["org"]
-    columns = ["recipient", "operation", "purpose", "agreement", "decided", "ended", "status", "attempts", "uses"]
+    columns = ["recipient", "operation", "purpose", "agreement", "decided", "ended", "status now", "attempts", "uses"]
     if report["org"]:
         columns.insert(0, "data")
     uses = own_uses(report)
     if uses:
         print_table(f"Access: {subject}", columns, [_access_row(use)[-len(columns) :] for use in uses])
     else:
-        print_text(f"The ledger has no grants for {subject}. A member needs none to approve work on its own data.")
+        print_text(f"This report has no grants for {subject}. A member needs none to approve work on its own data.")
     for use in uses:
         notes = grant_limits(use["terms"]) if "terms" in use else []
         if "deleted" in use:

@@ -188,19 +188,22 @@ def stale_copies(folder: Folder, org: OrgId, state: StateReader) -> frozenset[st
     return frozenset(stale)
 
 
-def _refused_versions(folder: Folder, state: StateReader) -> set[tuple[Digest, int]]:
-    """The grants and versions that the owner has said they don't cover, unless it has issued the key since.
+def _refused_versions(folder: Folder, state: StateReader) -> set[tuple[str, int]]:
+    """The versions that their owners have refused as outside a grant, unless they have issued the key since.
 
     The ledger doesn't show a grant's columns, so a recipient learns of that limit only from a fetch.
     """
-    downloads = stopped_downloads(folder.vault)
-    refused = {(each.basis, each.version) for each in downloads if Refusal.OTHER_VERSION.value in each.stopped}
     entries = view(state, access.NAME)
-    return {(grant, number) for grant, number in refused if access.store.sealed(entries, grant, number) is None}
+    refused = set()
+    for download in stopped_downloads(folder.vault):
+        has_key = access.store.sealed(entries, download.basis, download.version) is not None
+        if Refusal.OTHER_VERSION.value in download.stopped and not has_key:
+            refused.add((download.data, download.version))
+    return refused
 
 
 def _has_newer_version(
-    state: StateReader, org: OrgId, data: str, number: int, refused: Container[tuple[Digest, int]]
+    state: StateReader, org: OrgId, data: str, number: int, refused: Container[tuple[str, int]]
 ) -> bool:
     newest = sharing.data_set(view(state, sharing.NAME), data)
     if newest is None or newest.number <= number:
@@ -211,6 +214,6 @@ def _has_newer_version(
         if not is_valid or not access.terms_of(state, grant).releases_rows:
             continue
         latest = latest_covered(state, grant, newest.number, time_ms)
-        if latest > number and (grant.id, latest) not in refused:
+        if latest > number and (data, latest) not in refused:
             return True
     return False
