@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from node.api.data_results import Joined
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, run_in_thread
-from node.api.tables import Checked, find_schema, is_local_table, open_table, record_converted
+from node.api.tables import Checked, find_schema, open_table
 from node.app.text.units import counted
 from node.ledger.contracts.schemas import SchemaColumn
 
@@ -64,7 +64,6 @@ async def convert(
 ) -> Converted:
     """Write the converted table to `out`, or only preview it if `out` is None."""
     name, columns = ("", ()) if schema is None else await find_schema(session, schema)
-    is_stored = not is_local_table(session, table)
     source = await open_table(session, table, version, out=out)
     if out is None:
         return await run_in_thread(lambda: convert_rows(session, source, conversions, read_as, None, name, columns))
@@ -81,9 +80,12 @@ async def convert(
             return converted
         return replace(converted, checked=replace(converted.checked, table=str(out)))
 
+    # Imported lazily: the small client has no vault.
+    from node.api.datasets.fetched_sources import fetched_sources, record_converted
+
+    sources = await fetched_sources(session, table, version)
     written = await run_in_thread(write_file)
-    if is_stored:
-        await record_converted(session, table, version, out)
+    await record_converted(session, sources, out)
     return written
 
 

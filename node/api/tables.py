@@ -68,7 +68,7 @@ async def _may_show_rows(session: Session, table: str, version: int | None) -> b
 
     if is_local_table(session, table):
         return True
-    stored = _stored_table(await session.vault(), table, version)
+    stored = stored_table(await session.vault(), table, version)
     return version_status(Folder(session.folder), session.settings.org_id, stored, Action.READ).is_usable
 
 
@@ -125,7 +125,7 @@ async def open_stored(
     from node.tables import TableSource
 
     vault = await session.vault()
-    stored = _stored_table(vault, table, version)
+    stored = stored_table(vault, table, version)
     vault.require_usable(stored)
     await check_before_reading(session, stored, shows_rows=shows_rows, is_named=version is not None)
     if shows_rows:
@@ -134,18 +134,8 @@ async def open_stored(
     return TableSource(f"{table}, version {stored.number}", stored.kind, stored.plain_bytes, lambda: vault.open(stored))
 
 
-async def record_converted(session: Session, table: str, version: int | None, out: Path) -> None:
-    """Have the limits of fetched rows follow them into `out`, which was converted from what `open_table` opened."""
-    from node.app.consent.datasets.fetched_exports import record_conversion
-    from node.app.consent.datasets.lineage import lineage_of
-
-    vault = await session.vault()
-    stored = _stored_table(vault, table, version)
-    lineage = await run_in_thread(lambda: lineage_of(Folder(session.folder)))
-    await run_in_thread(lambda: record_conversion(vault, lineage, session.settings.org_id, stored, out))
-
-
-def _stored_table(vault: Vault, table: str, version: int | None) -> Version:
+def stored_table(vault: Vault, table: str, version: int | None) -> Version:
+    """A table in the vault, by default its latest version. Raises `InvalidArgument`."""
     try:
         records, name = vault.records_of(table)
         stored = records.version(name, version)

@@ -80,6 +80,32 @@ async def test_rebuilt_join_waits_for_one_acceptance_and_then_flows(tmp_path):
         assert await book.net.refusal(grant, data=LATER, version=4) is None
 
 
+async def own_join(book):
+    """North joins its copy of west's data set with its own bills."""
+    (book.folder / "bills.csv").write_text(BILLS)
+    await book.north.data.add(book.folder / "bills.csv", "bills", label="", purpose=CARE)
+    await book.north.data.join("bills", BOOK, on="id", name="joined", label="", purpose=CARE)
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+async def test_own_opt_out_does_not_free_a_copy_of_fetched_rows(tmp_path):
+    async with book_of_west(tmp_path) as book:
+        north = book.north
+        await book.add(AGES)
+        grant = await book.by_request()
+        await fetched(book.net.cluster["north"], BOOK)
+        await own_join(book)
+        (extract,) = (await north.data.extract("joined", tmp_path / "out")).files
+        await north.data.add(extract, "copy", label="", purpose=CARE)
+        await book.settled(book.west.requests.revoke(grant.hex(), "ended"))
+        await north.data.remove(BOOK, ended=True)
+
+        await north.data.exclude("bills", column="id", ids=["1"], also=["copy"])
+
+        with pytest.raises(ExplainedError, match="the grant for west/book has ended"):
+            await north.data.extract("copy", tmp_path / "freed", version=2)
+
+
 @pytest.mark.filterwarnings("ignore::UserWarning")
 async def test_exports_of_fetched_rows_keep_their_limits(tmp_path, write_task):
     async with book_of_west(tmp_path) as book:
@@ -89,19 +115,22 @@ async def test_exports_of_fetched_rows_keep_their_limits(tmp_path, write_task):
         await fetched(book.net.cluster["north"], BOOK)
         (extract,) = (await north.data.extract(BOOK, tmp_path / "out")).files
         await north.data.convert(BOOK, tmp_path / "converted.parquet")
-        exports = [extract, tmp_path / "converted.parquet"]
+        await north.data.convert(extract, tmp_path / "again.jsonl")
+        await own_join(book)
+        await north.data.convert("joined", tmp_path / "joined.csv")
+        exports = [extract, *(tmp_path / name for name in ("converted.parquet", "again.jsonl", "joined.csv"))]
 
         for export in exports:
-            with pytest.raises(ExplainedError, match="copy of west/book, and only their owner may share"):
+            with pytest.raises(ExplainedError, match="only their owner may share fetched rows"):
                 await north.tasks.run(write_task(f'files = ["{export}"]\nlenders = ["west"]'))
             assert (await north.tasks.run(write_task(f'files = ["{export}"]'))).accepted
         await book.settled(book.west.requests.revoke(grant.hex(), "ended"))
         await north.data.remove(BOOK, ended=True)
 
         for export in exports:
-            with pytest.raises(FindingError, match="would be a copy of west/book"):
+            with pytest.raises(FindingError, match=r"would be a copy of (west/book|north/joined)"):
                 await north.data.add(export, "own", label="", purpose=CARE)
-            with pytest.raises(ExplainedError, match="one of its files is a copy of west/book"):
+            with pytest.raises(ExplainedError, match=r"one of its files is a copy of (west/book|north/joined)"):
                 await north.tasks.run(write_task(f'files = ["{export}"]'))
 
 

@@ -20,7 +20,7 @@ from node.api.sharing import Sharing
 from node.api.tables import registered_schema
 from node.app.authoring.files.checks.data import description_problems
 from node.app.authoring.files.checks.values import name_problems
-from node.app.consent.datasets.fetched_exports import export_sizes, exported_versions
+from node.app.consent.datasets.fetched_exports import exported_versions, known_exports
 from node.app.consent.entries.contents import contents_of
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
@@ -95,7 +95,7 @@ async def register_version(
     if new.name in vault.derived:
         raise InvalidArgument(f"{new.name} is derived from other data sets: repeat its join, or choose another --name")
     columns = [column.name for column in content.columns]
-    copies = await run_in_thread(lambda: list(_lost_limits(vault, new.name, content)))
+    copies = await run_in_thread(lambda: list(_lost_limits(session, vault, new.name, content)))
     renamed = await run_in_thread(lambda: new_name_warnings(session, new.name, columns))
     for note in (*copies, *renamed):
         session.report(note)
@@ -105,12 +105,13 @@ async def register_version(
     return version, outcome
 
 
-def _lost_limits(vault: Vault, name: str, content: Content) -> Iterator[str]:
+def _lost_limits(session: Session, vault: Vault, name: str, content: Content) -> Iterator[str]:
     """A fetched data set is bound by its grant, but an export that is added again has none."""
-    if content.plain_bytes not in export_sizes(vault):
+    known = known_exports(Folder(session.folder), session.settings.org_id)
+    if all(each.content.plain_bytes != content.plain_bytes for each in known):
         return
     identity = (content.plain_bytes, _sha256(content))
-    for data in sorted({data for data, _ in exported_versions(vault, [identity])}):
+    for data in sorted({data for data, _ in exported_versions(vault, known, [identity])}):
         yield Message.finding(
             "copy-loses-limits",
             "{name} would be a copy of {data}, but count as your own data. Lepton would not hold it to the "

@@ -119,7 +119,7 @@ class Records:
 
     def __init__(self, vault: Path, owner: OrgId, write: WriteFile, *, is_received: bool = False) -> None:
         """`is_received` says that `owner` is another member."""
-        self.owner = owner
+        self._owner = owner
         self._write = write
         self._places = Places(vault)
         if is_received:
@@ -150,7 +150,7 @@ class Records:
             try:
                 versions.append(self._read(name, number))
             except VersionDamaged as error:
-                damages.append(Damage(f"{self.owner}/{name}", number, str(error)))
+                damages.append(Damage(f"{self._owner}/{name}", number, str(error)))
         return versions, damages
 
     def version(self, name: str, number: int | None = None) -> Version:
@@ -164,7 +164,7 @@ class Records:
                     "the vault has no data set {name!r} from {owner}; to see its data sets, run: {lepton data list}. "
                     "For one that you haven't fetched, run: {lepton data catalog}",
                     name=name,
-                    owner=self.owner,
+                    owner=self._owner,
                 )
             )
         available = ", ".join(map(str, numbers))
@@ -311,7 +311,7 @@ class Records:
         try:
             digests = base.with_suffix(".chunks").read_bytes()
             raw = base.with_suffix(".json").read_bytes()
-            version = from_bytes(self.owner, name, number, raw, digests)
+            version = from_bytes(self._owner, name, number, raw, digests)
         except (OSError, ValueError) as error:
             raise VersionDamaged(
                 f"the record of version {number} of {name} cannot be read ({error}): restore {base}.* from a backup"

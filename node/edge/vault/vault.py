@@ -119,19 +119,15 @@ class Vault:
         """
         return Records(self._folder, owner, self._write, is_received=True)
 
-    def received_of_all(self) -> list[Records]:
-        """The records of each member from which data sets were fetched."""
-        return [self.received(owner) for owner in received_owners(self._folder)]
-
     def all_received(self) -> list[Version]:
         """All versions that were fetched from others. Raises `VersionDamaged`."""
-        by_owner = self.received_of_all()
+        by_owner = self._received_of_all()
         return [version for records in by_owner for name in records.names() for version in records.versions(name)]
 
     def look(self) -> tuple[list[Version], list[Damage]]:
         """All versions, own ones first, and those whose record is damaged."""
         results = [
-            records.look(name) for records in (self.records, *self.received_of_all()) for name in records.names()
+            records.look(name) for records in (self.records, *self._received_of_all()) for name in records.names()
         ]
         return [v for versions, _ in results for v in versions], [d for _, damages in results for d in damages]
 
@@ -146,7 +142,7 @@ class Vault:
     def sweep_common_received(self) -> None:
         """Delete the chunks of unfinished fetches from before 0.4.0. Raises `OSError`, `VersionDamaged`."""
         if Path(self._common_received_place).exists():
-            ChunkStorage(self._common_received_place).delete_all_except(_digests_in(*self.received_of_all()))
+            ChunkStorage(self._common_received_place).delete_all_except(_digests_in(*self._received_of_all()))
 
     def full_name(self, name: str) -> str:
         """`owner/name` for one of this member's data sets."""
@@ -477,9 +473,12 @@ class Vault:
         wanted = self._referenced() if journals else set()
         return [sweep(journal, wanted, self._places, self._storage_to_sweep) for journal in journals]
 
+    def _received_of_all(self) -> list[Records]:
+        return [self.received(owner) for owner in received_owners(self._folder)]
+
     def _referenced(self) -> set[Digest]:
         """The chunks of all versions. Not grouped by location, because one folder can have several names."""
-        return _digests_in(self.records, *self.received_of_all())
+        return _digests_in(self.records, *self._received_of_all())
 
     def _reader(self, version: Version, *, brief: bool = False) -> VersionReader:
         key = AESGCM(self.key_of(version))

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Final
 
 from node.app.consent.datasets.exclusions import paused_sizes, ruled_out, versions_among
-from node.app.consent.datasets.fetched_exports import exported_versions, has_fetched_rows
+from node.app.consent.datasets.fetched_exports import exported_versions, known_exports
 from node.app.consent.datasets.permit_status import copy_status
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.lifecycle.store import journal_of
@@ -87,13 +87,9 @@ class Attachments:
             return DataStatus(Condition.PAUSED, f"its files cannot be compared with the vault: {error}")
         copies = [replace(copy, permit=name.id) for copy in copies]
         self._journal.reconcile(lambda journal: [one for one in copies if one not in journal.lineage.copies(name.id)])
-        lineage = self._journal.read().lineage
-        recorded = lineage.copies(name.id)
-        for copy in recorded:
-            if is_sent and has_fetched_rows(lineage, self._statuses.org, copy.data):
-                reason = f"one of its files is a copy of {copy.data}, and only their owner may share fetched rows"
-                return DataStatus(Condition.FORBIDDEN, reason)
-        return all_of([*(copy_status(self._statuses, copy) for copy in recorded), *map(self._pause_status, paused)])
+        recorded = self._journal.read().lineage.copies(name.id)
+        statuses = [copy_status(self._statuses, copy, is_sent=is_sent) for copy in recorded]
+        return all_of([*statuses, *map(self._pause_status, paused)])
 
     def _comparison(self, files: frozenset[Identity]) -> _Comparison:
         """It is repeated after a change to the vault. The journal dates restrictions more exactly than a file can."""
@@ -126,7 +122,8 @@ class Attachments:
         sources |= {name for file, name in ruled_out(vault, {size for size, _ in files}).items() if file in files}
         unknown = files - {file for _, file in latest}
         sources |= {trace.name for _, trace in versions_among(vault, vault.records.traces(), unknown)}
-        copies += [Copy("", data, root) for data, root in exported_versions(vault, unknown)]
+        exports = known_exports(self._statuses.folder, self._statuses.org)
+        copies += [Copy("", data, root) for data, root in exported_versions(vault, exports, unknown)]
         return copies + [Copy("", vault.full_name(name), None) for name in sorted(sources)]
 
     def _pause_status(self, name: str) -> DataStatus:

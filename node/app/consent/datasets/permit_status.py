@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from node.app.consent.datasets.fetched_exports import has_fetched_rows
 from node.app.consent.datasets.status import Action, Statuses, retired
 from node.app.consent.entries.approvals import approval_in, job_or_study, options_of
 from node.app.consent.entries.following import open_approvals
@@ -28,7 +29,7 @@ def permit_status(statuses: Statuses, name: Name) -> DataStatus:
     permit = journal.last(name)
     if permit is None:
         return USABLE
-    copies = [copy_status(statuses, copy) for copy in journal.lineage.copies(name.id)]
+    copies = [copy_status(statuses, copy, is_sent=bool(permit.orgs)) for copy in journal.lineage.copies(name.id)]
     return all_of([*_needed(statuses, journal, permit), *copies])
 
 
@@ -39,10 +40,16 @@ def task_status(statuses: Statuses, id_: Digest, task: tasks.Task, data: str) ->
     return all_of(statuses.of_version(data, root, Action.SHARE) for root in (*roots, None))
 
 
-def copy_status(statuses: Statuses, copy: Copy) -> DataStatus:
-    """That of a file that other members would get."""
-    status = statuses.of_version(copy.data, copy.root, Action.SHARE)
-    if copy.root is None and journal_of(statuses.folder).read().lineage.exclusions(copy.data):
+def copy_status(statuses: Statuses, copy: Copy, *, is_sent: bool) -> DataStatus:
+    """That of a file of a task or job. `is_sent` says whether other members would get it."""
+    lineage = journal_of(statuses.folder).read().lineage
+    if not has_fetched_rows(lineage, statuses.org, copy.data):
+        status = statuses.of_version(copy.data, copy.root, Action.SHARE)
+    elif is_sent:
+        status = DataStatus(Condition.FORBIDDEN, "only their owner may share fetched rows")
+    else:
+        status = statuses.of_version(copy.data, copy.root, Action.READ)
+    if copy.root is None and lineage.exclusions(copy.data):
         status = retired("it", copy.data)
     if status.is_usable and statuses.has_budget(copy.data):
         status = DataStatus(Condition.FORBIDDEN, "sending it would bypass that data set's privacy budget")
