@@ -129,12 +129,23 @@ def release(request: pytest.FixtureRequest) -> str:
     return request.param
 
 
+def extract(release: str, folder: Path) -> Path:
+    with tarfile.open(ARCHIVES / f"{release}.tar.xz") as archive:
+        archive.extractall(folder)
+    return folder / "net"
+
+
 @pytest.fixture
 def network(release: str, tmp_path: Path) -> Path:
     """The network's folder."""
-    with tarfile.open(ARCHIVES / f"{release}.tar.xz") as archive:
-        archive.extractall(tmp_path)
-    return tmp_path / "net"
+    return extract(release, tmp_path)
+
+
+@pytest.fixture
+def saved(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The same folder, shared by the tests that only read its models, cards and pages."""
+    folder = tmp_path_factory.getbasetemp() / f"saved-{release}"
+    return folder / "net" if folder.exists() else extract(release, folder)
 
 
 @pytest.mark.parametrize(("release", "org"), MEMBER_FOLDERS)
@@ -155,11 +166,12 @@ def test_the_released_chain_export_verifies_and_imports(network: Path, release: 
     assert json.loads(lepton("--dir", folder, "chain", "verify", "--json")) == verified
 
 
-def test_the_self_check_finds_no_damage(network: Path) -> None:
-    for org in MEMBERS:
-        stores = Stores(Folder(network / org), read_settings(network / org).org_id, open_vault(network / org, None))
-        parts = (part for store in (*SMALL_STORES, *LARGE_STORES) for part in store.parts(stores))
-        assert find_damage(parts) == []
+@pytest.mark.parametrize(("release", "org"), MEMBER_FOLDERS)
+def test_the_self_check_finds_no_damage(network: Path, org: str) -> None:
+    stores = Stores(Folder(network / org), read_settings(network / org).org_id, open_vault(network / org, None))
+    parts = (part for store in (*SMALL_STORES, *LARGE_STORES) for part in store.parts(stores))
+
+    assert find_damage(parts) == []
 
 
 def test_data_sets_come_out_as_they_went_in(network: Path, tmp_path: Path) -> None:
@@ -182,11 +194,11 @@ def test_a_data_set_in_windows_1252_is_decoded(network: Path, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("release", sample(RELEASES, OLDEST, NEWEST))
-def test_models_answer_as_they_did(network: Path, release: str, tmp_path: Path) -> None:
+def test_models_answer_as_they_did(saved: Path, release: str, tmp_path: Path) -> None:
     # The job of the first release had three rounds; later releases also have a longer one.
-    folders = (network / "cleveland" / "models").iterdir()
+    folders = (saved / "cleveland" / "models").iterdir()
     (model,) = (one / "round-3.safetensors" for one in folders if len(list(one.glob("round-*"))) == 4)
-    held_out = network / "held_out" / "cleveland.csv"
+    held_out = saved / "held_out" / "cleveland.csv"
 
     lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
 
@@ -197,8 +209,8 @@ def test_models_answer_as_they_did(network: Path, release: str, tmp_path: Path) 
 
 @pytest.mark.parametrize("release", since("88e1904"))
 @pytest.mark.parametrize(("name", "expected"), [("model", PROBABILITIES), ("program-model", PROGRAM_PROBABILITIES)])
-def test_exported_models_answer_as_they_did(network: Path, release, tmp_path: Path, name, expected) -> None:
-    model, held_out = network / f"{name}.safetensors", network / "held_out" / "cleveland.csv"
+def test_exported_models_answer_as_they_did(saved: Path, release, tmp_path: Path, name, expected) -> None:
+    model, held_out = saved / f"{name}.safetensors", saved / "held_out" / "cleveland.csv"
 
     lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
 
@@ -208,8 +220,8 @@ def test_exported_models_answer_as_they_did(network: Path, release, tmp_path: Pa
 
 
 @pytest.mark.parametrize("release", since("05d26f6"))
-def test_the_tree_model_answers_as_it_did(network: Path, tmp_path: Path) -> None:
-    model, held_out = network / "trees-model.safetensors", network / "held_out" / "cleveland.csv"
+def test_the_tree_model_answers_as_it_did(saved: Path, tmp_path: Path) -> None:
+    model, held_out = saved / "trees-model.safetensors", saved / "held_out" / "cleveland.csv"
 
     lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
 
@@ -217,13 +229,13 @@ def test_the_tree_model_answers_as_it_did(network: Path, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("release", since("f1231de"))
-def test_the_released_forecast_is_repeated(network: Path, tmp_path: Path) -> None:
-    model, log, out = network / "forecast.safetensors", network / "log.csv", tmp_path / "forecast.csv"
+def test_the_released_forecast_is_repeated(saved: Path, tmp_path: Path) -> None:
+    model, log, out = saved / "forecast.safetensors", saved / "log.csv", tmp_path / "forecast.csv"
 
     lepton("model", "predict", "--model", model, "--data", log, "--future", "--out", out)
 
     forecast = pyarrow.csv.read_csv(out).to_pydict()
-    expected = pyarrow.csv.read_csv(network / "forecast.csv").to_pydict()
+    expected = pyarrow.csv.read_csv(saved / "forecast.csv").to_pydict()
     assert forecast.pop("departures_predicted") == pytest.approx(expected.pop("departures_predicted"), abs=1e-12)
     assert forecast == expected
 
@@ -237,8 +249,8 @@ def test_the_released_forecast_is_repeated(network: Path, tmp_path: Path) -> Non
         *((release, "mixed", "mixed") for release in since("d776710")),
     ],
 )
-def test_the_released_result_pages_verify(network: Path, name: str, kind: str) -> None:
-    page, genesis = network / f"result-{name}.html", network / "genesis.json"
+def test_the_released_result_pages_verify(saved: Path, name: str, kind: str) -> None:
+    page, genesis = saved / f"result-{name}.html", saved / "genesis.json"
 
     verified = json.loads(lepton("verify", page, "--genesis", genesis, "--json"))
 
@@ -246,8 +258,8 @@ def test_the_released_result_pages_verify(network: Path, name: str, kind: str) -
 
 
 @pytest.mark.parametrize("release", since("cf12a14"))
-def test_the_released_model_card_verifies(network: Path) -> None:
-    card, model, genesis = (network / name for name in ("card.html", "model.safetensors", "genesis.json"))
+def test_the_released_model_card_verifies(saved: Path) -> None:
+    card, model, genesis = (saved / name for name in ("card.html", "model.safetensors", "genesis.json"))
 
     assert json.loads(lepton("verify", card, "--model", model, "--genesis", genesis, "--json"))["holds"]
 
