@@ -29,7 +29,7 @@ async def rebuild(session: Session, names: Sequence[str], *, relink: bool) -> di
     named = [session.full_name(name) for name in names]
     # These come first. Otherwise a linkage that finished in between would be proposed again.
     pending = await relinking.pending_linkages(session) if relink else {}
-    derivations = await run_in_thread(lambda: read_derivations(session))
+    derivations = await run_in_thread(lambda: read_derivations(session, asks_again=relink))
     if not relink:
         derivations = replace(derivations, stale_copies=frozenset())
     steps = await run_in_thread(lambda: _plan(derivations, named, pending, relink=relink))

@@ -116,9 +116,9 @@ def read_replicas(session: Session, version: Version) -> list[dict[str, Any]]:
         reader.close()
 
 
-def read_derivations(session: Session) -> Derivations:
-    """This member's derived data sets and fetched copies. Blocks."""
-    return derivations_of(Folder(session.folder), session.settings.org_id)
+def read_derivations(session: Session, *, asks_again: bool = False) -> Derivations:
+    """This member's derived data sets and fetched copies. `asks_again` is that of `stale_copies`. Blocks."""
+    return derivations_of(Folder(session.folder), session.settings.org_id, asks_again=asks_again)
 
 
 def outdated_findings(session: Session, data_sets: Collection[str]) -> list[str]:

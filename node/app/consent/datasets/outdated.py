@@ -167,18 +167,21 @@ class Derivations:
         return {each.grant for each in self.lineage.fetched_at(data, root)}
 
 
-def derivations_of(folder: Folder, org: OrgId) -> Derivations:
+def derivations_of(folder: Folder, org: OrgId, *, asks_again: bool = False) -> Derivations:
     """By the ledger's file. A member without fetched copies gets its answers even if that is damaged."""
     if not received_owners(folder.vault):
         return Derivations(folder, org, lineage_of(folder))
     with stored_ledger(folder) as state:
-        return Derivations(folder, org, lineage_of(folder), stale_copies(folder, org, state))
+        return Derivations(folder, org, lineage_of(folder), stale_copies(folder, org, state, asks_again=asks_again))
 
 
-def stale_copies(folder: Folder, org: OrgId, state: StateReader) -> frozenset[str]:
-    """The fetched data sets of which a grant in force covers a newer version than the vault has."""
+def stale_copies(folder: Folder, org: OrgId, state: StateReader, *, asks_again: bool = False) -> frozenset[str]:
+    """The fetched data sets of which a grant in force covers a newer version than the vault has.
+
+    A version that its owner has refused counts only for a caller that `asks_again`, since the grant may be extended.
+    """
     stale = set()
-    refused = _refused_versions(folder, state)
+    refused = set() if asks_again else _refused_versions(folder, state)
     for owner in received_owners(folder.vault):
         records = records_of(folder, org, owner)
         for name in records.names():
