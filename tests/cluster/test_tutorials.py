@@ -176,7 +176,7 @@ def test_network(tmp_path, tools):
     site = tools.Site(tmp_path, ("east", "north", "south", "west"))
     try:
         Reader(site).type_page(TUTORIALS / "network.md")
-        statuses = asyncio.run(site.statuses())
+        statuses = asyncio.run(site.same_head())
     finally:
         site.stop()
 

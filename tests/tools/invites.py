@@ -1,5 +1,6 @@
 """Joins the members of a `Cluster` by invite, through their clients and join ports."""
 
+import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from node.app.daemon.join_port import join_port
@@ -7,6 +8,7 @@ from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts.membership import Leave
 from node.ledger.contracts.sharing import Register
+from node.ledger.system import last_set_change, quorums
 
 
 @asynccontextmanager
@@ -40,7 +42,15 @@ async def admit(cluster, *orgs, by):
 
 
 async def until_voting(cluster, *orgs):
-    await cluster.until(lambda: all(set(orgs) <= set(voters(cluster[org])) for org in orgs))
+    """Wait until each has stored the block that makes all of them voters, and has told its components."""
+
+    def is_voting(member):
+        state = member.up.store.state
+        is_stored = set(orgs) <= quorums(state).next.keys.keys() and member.height >= (last_set_change(state) or 0)
+        return is_stored and set(orgs) <= set(voters(member))
+
+    await cluster.until(lambda: all(is_voting(cluster[org]) for org in orgs))
+    await asyncio.sleep(0)  # The engine yields once between raising its height and calling `on_commit`.
 
 
 async def grow_to(cluster, *orgs, inviter):
