@@ -1,6 +1,7 @@
 """A member sends only what its people have allowed, on any ledger. See docs/internals/testing.md."""
 
 import sys
+from functools import partial
 
 import pytest
 
@@ -153,9 +154,11 @@ def test_monthly_opt_outs_let_no_row_escape_and_lose_none(seed, tmp_path):
     assert {"export", "copy", "key", "chunk", "stored rows"} <= reached.keys()
 
 
-async def exclude_from_two_months_and_restore(search):
+async def exclude_from_two_months_and_restore(search, *, removes_copies=False):
     """Person 12 is only in the first month, and person 27 only in the second and in its copy."""
     await search.outage(steps_max=0)
+    if removes_copies:
+        await search.theme.remove_copies()
     for person in (27, 12):
         await search.theme.exclude(PATIENTS, person)
     await search.check()
@@ -179,7 +182,14 @@ def test_search_finds_rows_that_an_opt_out_has_lost(bug, tmp_path):
 
 
 @pytest.mark.tier("release")
+def test_copy_that_a_restore_brings_back_lets_no_row_escape(tmp_path):
+    reached = run(Months, 1, tmp_path, partial(exclude_from_two_months_and_restore, removes_copies=True))
+
+    assert {"copy", "restore"} <= reached.keys()
+
+
+@pytest.mark.tier("release")
 @pytest.mark.parametrize("bug", ESCAPES)
 def test_search_finds_rows_that_escape_after_a_restore(bug, tmp_path):
     with rewritten(*ESCAPES[bug]).applied(), pytest.raises(Leak, match="has the excluded row"):
-        run(Months, 1, tmp_path, exclude_from_two_months_and_restore)
+        run(Months, 1, tmp_path, partial(exclude_from_two_months_and_restore, removes_copies=True))

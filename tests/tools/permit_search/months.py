@@ -103,6 +103,13 @@ class Months(Theme):
         persons = [person for person in range(NEW_PERSONS, NEW_PERSONS * (self.months + 1)) if person % 10 != 1]
         await self._exclude(data, {person or self.random.choice(persons), *self._opted_out(data)})
 
+    async def remove_copies(self):
+        """A later opt-out then doesn't name them, but a restore brings them back."""
+        for table in [table for table in self.consent.tables if table.content is not None]:
+            async with self._command("remove", table.data) as member:
+                await member.data.remove(_name(table.data))
+            self.consent.tables.remove(table)
+
     async def erase(self):
         # It refuses if nobody was ever excluded.
         with suppress(ExplainedError):
