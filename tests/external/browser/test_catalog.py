@@ -59,7 +59,7 @@ async def test_an_admin_finds_a_variable_and_excludes_a_person(network, visit, t
     await page.get_by_label("Their ids").fill("7\n")
     await east.look("exclusion-form")
     await page.get_by_role("button", name="Review the exclusion").click()
-    await page.get_by_text("visits has 1 of these ids").wait_for()
+    await page.get_by_text("visits has 1 id of these persons in column patient_id, so it is paused").wait_for()
     await east.look("exclusion-question")
     await page.get_by_role("button", name="Yes").click()
     await page.get_by_text("Removed 1 row. Version 2 of patients").wait_for()

@@ -10,6 +10,8 @@ import pytest
 
 from node.api.model_cards import verify_card
 from node.app.folder.settings import Folder
+from node.app.formats.invites import code_of
+from node.edge.storage import read_card
 
 TRAINED_MS_MAX = 300_000
 ORGS = ("east", "north", "south", "west")
@@ -64,7 +66,9 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
     network.enrol("south")
     network.launch("south")
     await north.page.get_by_text("Admit an organisation by its card").click()
-    await north.page.get_by_label("Card file").set_input_files(Folder(network.folder("south")).card)
+    card = Folder(network.folder("south")).card
+    await north.page.get_by_label("Card file").set_input_files(card)
+    await north.page.get_by_label("Verification code").fill(code_of(read_card(card).body.organisation_key))
     await north.look("members")
     await vote(north.page, "Vote to admit")
     await north.page.get_by_text("1 of 3 votes").wait_for()

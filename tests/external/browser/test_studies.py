@@ -90,10 +90,14 @@ async def test_a_study_is_proposed_and_approved_with_an_upload_and_with_a_data_s
     await north.page.get_by_role("link", name="east proposed a study").click()
     await north.page.get_by_role("button", name="Approve with this data set").click()
     await north.page.get_by_text("north/patients is registered for “tests”").wait_for()
+    await north.page.get_by_label("I have read the finding purpose-differs").check()
+    await north.page.get_by_role("button", name="Try again").click()
     for visitor in (east, north):
         await visitor.page.get_by_role("button", name="Approve", exact=True).click()
         await visitor.page.get_by_role("heading", name="Heart").wait_for()
 
     await east.page.get_by_text("No queries yet").wait_for()
     await east.look("study-active")
-    assert east.faults + north.faults == []
+    assert east.faults == []
+    (stop,) = north.faults
+    assert "status of 422" in stop
