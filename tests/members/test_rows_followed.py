@@ -96,11 +96,13 @@ async def test_own_opt_out_does_not_free_a_copy_of_fetched_rows(tmp_path):
         await fetched(book.net.cluster["north"], BOOK)
         await own_join(book)
         (extract,) = (await north.data.extract("joined", tmp_path / "out")).files
-        await north.data.add(extract, "copy", label="", purpose=CARE)
+        # The replacements of two copies are copies of each other, too.
+        for name in ("copy", "twin"):
+            await north.data.add(extract, name, label="", purpose=CARE)
         await book.settled(book.west.requests.revoke(grant.hex(), "ended"))
         await north.data.remove(BOOK, ended=True)
 
-        await north.data.exclude("bills", column="id", ids=["1"], also=["copy"])
+        await north.data.exclude("bills", column="id", ids=["1"], also=["copy", "twin"])
 
         with pytest.raises(ExplainedError, match="the grant for west/book has ended"):
             await north.data.extract("copy", tmp_path / "freed", version=2)

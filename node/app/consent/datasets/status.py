@@ -226,14 +226,15 @@ class Statuses:
         contents = self.contents()
         versions = contents.get(version.fingerprint, [])
         lineage = lineage_of(self.folder)
-        while all(each.name == version.name for each in versions):
-            if (replacement := lineage.replacement(root)) is None:
-                return []
+        while (replacement := lineage.replacement(root)) is not None:
+            if any(map(lineage.origins, self._data_sets(versions) - {data})):
+                break  # A derived original has this very content, and its own version decides.
             root = replacement.parent
             earlier = next((same for same in contents.values() if any(each.root == root for each in same)), [])
             # As traces, they pass on the limits of their data sets, but not their own retirement.
-            versions = [Trace(each.name, each.root, each.fingerprint, each.plain_bytes, b"") for each in earlier]
-        return versions
+            traces = [Trace(each.name, each.root, each.fingerprint, each.plain_bytes, b"") for each in earlier]
+            versions = [*versions, *traces]
+        return versions if any(each.name != version.name for each in versions) else []
 
     def _data_sets(self, versions: Sequence[Version | Trace]) -> set[str]:
         return {f"{self.org}/{version.name}" for version in versions}
