@@ -97,7 +97,7 @@ async def test_weaker_terms_need_an_acceptance_and_are_compared_with_the_own_per
 
         second = await hand_made(cluster, "m2", first["model_path"], faster, unmasked, ("m2", "m3"))
         parent = await train(cluster, second, ["m2", "m3"], accept=["protection-weakened"])
-        hostile = faster | {"weight": "<script>alert(1)</script>"}
+        hostile = faster | {"label": "<script>alert(1)</script>"}
         third = await hand_made(cluster, "m2", parent["model_path"], hostile, unmasked, ("m1", "m2", "m4"))
         at_m1, at_m2, at_m4 = [await changes_at(cluster[org], third) for org in ("m1", "m2", "m4")]
         page = str(await browser.open(f"/jobs/{third}"))

@@ -69,7 +69,8 @@ def job_review(
         details.append(("columns", ", ".join(columns)))
     if changes is None or changes["since"] is None:
         return build_review(job, data, answers, warnings, details)
-    return replace(build_review(job, data, answers, [*changes["warnings"], *warnings], details), changes=changes)
+    review = build_review(job, data, answers, [*changes["warnings"], *warnings], details)
+    return replace(review, changes=changes)
 
 
 def _protection_findings(sentences: Mapping[str, str]) -> list[str]:

@@ -35,8 +35,10 @@ async def job_changes(folder: Folder, state: StateReader, job: JobView) -> JobCh
         changes = _no_changes(ancestor.id.hex())
         await asyncio.to_thread(_compare, changes, folder, ancestor, job)
         comparisons.append(changes)
-    # A false result on the ledger must not let the proposer choose a job that raises no finding.
-    return max(comparisons, key=lambda changes: len(changes["warnings"]), default=_no_changes(None))
+    # A false result on the ledger must not let the proposer choose the job whose findings need an acceptance.
+    shown = max(comparisons, key=lambda changes: len(changes["warnings"]), default=_no_changes(None))
+    shown["warnings"] = [finding for changes in comparisons for finding in changes["warnings"]]
+    return shown
 
 
 def hand_over_state(folder: Folder, job: JobView, changes: JobChanges) -> None:
@@ -50,7 +52,8 @@ def _no_changes(since: str | None) -> JobChanges:
 
 
 def _compare(changes: JobChanges, folder: Folder, ancestor: Ancestor, job: JobView) -> None:
-    approved, since = ancestor.approved, ancestor.id.hex()[:16]
+    approved = ancestor.approved
+    since = ancestor.id.hex()[:16]
     if approved is None:
         cause = "The ledger shows other terms than your permit has, so a quorum may have forged its state."
         changes["warnings"].append(_not_comparable(since, Message.note(SENTENCE, cause)))

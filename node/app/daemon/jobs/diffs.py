@@ -130,7 +130,9 @@ def _change(path: _Path, before: str | None, after: str | None) -> ChangedTerm:
     def shown(text: str | None) -> str | None:
         if text is None:
             return None
-        return _shortened(_escaped("…" + text[skipped:] if skipped else text))
+        if skipped:
+            text = "…" + text[skipped:]
+        return _shortened(_escaped(text))
 
     return {"name": _shortened(_escaped(".".join(path))), "before": shown(before), "after": shown(after)}
 

@@ -9,7 +9,7 @@ from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.statistics import has_small_batches
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN, has_small_batches
 from node.ledger.contracts.about import keep_until_of
 from node.ledger.contracts.training import JobView
 
@@ -18,6 +18,7 @@ def weakened_protections(approved: JobView, job: JobView) -> list[str]:
     """A sentence for each. It reads only `terms` and `options`, which are what a permit's digest covers."""
     return [
         *_aggregation(approved, job),
+        *_masked_sums(approved, job),
         *_privacy(approved, job),
         *_disclosure(approved, job),
         *_groups(approved, job),
@@ -34,6 +35,17 @@ def _aggregation(approved: JobView, job: JobView) -> Iterator[str]:
         yield Message.note(SENTENCE, "Aggregation is no longer robust.")
     elif job.options.aggregation.max_byzantine < approved.options.aggregation.max_byzantine:
         yield Message.note(SENTENCE, "The robust rule tolerates fewer malicious participants.")
+
+
+def _masked_sums(approved: JobView, job: JobView) -> Iterator[str]:
+    """What reveals more about one member although both jobs have masks. In a private job, noise covers it."""
+    before, after = approved.options.aggregation, job.options.aggregation
+    if not (before.secure and after.secure) or job.options.privacy_cost is not None:
+        return
+    if job.terms.weight_cap_permille > approved.terms.weight_cap_permille:
+        yield Message.note(SENTENCE, "One member's update can make up more of a masked sum.")
+    if after.has_scales and not before.has_scales:
+        yield Message.note(SENTENCE, "Narrow updates publish the total of the participants' largest changes.")
 
 
 def _privacy(approved: JobView, job: JobView) -> Iterator[str]:
@@ -55,9 +67,10 @@ def _disclosure(approved: JobView, job: JobView) -> Iterator[str]:
         yield Message.note(SENTENCE, "Each participant's validation score is published.")
     if after.is_reproducible and not before.is_reproducible and job.options.privacy_cost is None:
         yield Message.note(SENTENCE, "The program's random seeds are public.")
-    if before.sums and after.computes_sums:
-        yield Message.note(SENTENCE, "The job asks for the script's exact sums again.")
-    until_ms, new_until_ms = keep_until_of(approved.options.about), keep_until_of(job.options.about)
+    if after.computes_sums:
+        yield Message.note(SENTENCE, "The job asks for new exact sums over your rows.")
+    until_ms = keep_until_of(approved.options.about)
+    new_until_ms = keep_until_of(job.options.about)
     if until_ms is not None and (new_until_ms is None or new_until_ms > until_ms):
         yield Message.note(SENTENCE, "The model is kept beyond {date}.", date=last_day(approved.options.about))
 
@@ -69,36 +82,36 @@ def _publishes_scores(job: JobView) -> bool:
 
 def _groups(approved: JobView, job: JobView) -> Iterator[str]:
     """The protections of small groups, as in `waived_protections`."""
-    before, after = _recipe(approved), _recipe(job)
-    if after is None:
-        return
-    if has_small_batches(after) and not (before and has_small_batches(before)):
-        yield Message.note(SENTENCE, "A batch can be so small that one example dominates it.")
-    if _fewest_rows(after) < (_fewest_rows(before) if before else math.inf):
-        yield Message.note(SENTENCE, "An update can come from fewer rows, and reveal a rare category among them.")
-    if _trains_on_rare_labels(after) and not (before and _trains_on_rare_labels(before)):
-        yield Message.note(SENTENCE, "Rare classes or events are no longer excluded from training.")
-
-
-def _recipe(job: JobView) -> Recipe | None:
     try:
-        return JobSpec.of(job).recipe
+        before, after = JobSpec.of(approved).recipe, JobSpec.of(job).recipe
     except LearnerError:
-        return None
+        return  # A job with an invalid recipe cannot be approved.
+    if before.privacy is not None or after.privacy is not None:
+        return  # Noise replaces these protections, and `_privacy` reports its loss.
+    if has_small_batches(after) and not has_small_batches(before):
+        yield Message.note(SENTENCE, "A batch can be so small that one example dominates it.")
+    if _fewest_rows(after) < _fewest_rows(before):
+        yield Message.note(SENTENCE, "An update can come from fewer rows, and reveal a rare category among them.")
+    if _trains_on_rare_labels(after) and not _trains_on_rare_labels(before):
+        yield Message.note(SENTENCE, "Rare classes or events are no longer excluded from training.")
+    if after.weight not in (None, before.weight):
+        yield Message.note(SENTENCE, "A new column of sample weights can let a few rows dominate an update.")
 
 
 def _fewest_rows(recipe: Recipe) -> float:
-    """The fewest rows that an update may come from. Infinite if it has all rows, or if noise protects them."""
+    """The fewest rows that an update may come from. Infinite if it has all rows."""
     steps_min = None if recipe.time_limit is None else recipe.time_limit.steps_min
     if recipe.family.owns_loop:
         # A script chooses its own batches, so only this limit can be compared.
         return steps_min or math.inf
-    steps, batch_rows = steps_min or recipe.training.steps_per_round, recipe.training.batch_rows
-    if steps is None or batch_rows is None or recipe.privacy is not None:
+    steps = steps_min or recipe.training.steps_per_round
+    batch_rows = recipe.training.batch_rows
+    if steps is None or batch_rows is None:
         return math.inf
+    if not has_small_batches(recipe):
+        batch_rows = max(batch_rows, CATEGORY_ROWS_MIN)
     return steps * batch_rows
 
 
 def _trains_on_rare_labels(recipe: Recipe) -> bool:
-    is_unlabelled = recipe.label is None and recipe.privacy is None and not recipe.family.is_resident
-    return is_unlabelled or isinstance(recipe.label, Survival)
+    return recipe.label is None or isinstance(recipe.label, Survival)

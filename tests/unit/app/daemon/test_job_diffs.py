@@ -3,20 +3,19 @@
 import difflib
 import json
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
 from node.app.consent.entries.approvals import name_of, terms_of
-from node.app.daemon.jobs import ancestor
+from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.jobs.changes import job_changes
 from node.app.daemon.jobs.diffs import CHARACTERS_MAX, DIFF_LINES_MAX, changed_terms, code_diff
 from node.app.daemon.jobs.weakening import weakened_protections
 from node.app.folder.settings import Folder
 from node.base.sandbox.bundle import pack
+from node.core.permits import Permit
 from node.ledger.contracts import training as t
 from node.ledger.contracts.about import about_of
-from node.ledger.contracts.contract import view
 from tests.tools.model_cards import RECIPE, Story
 from tests.unit.app.documents.test_card_lineage import run
 from tests.unit.engine.training.test_script_sums import recipe as recipe_with_sums
@@ -31,8 +30,9 @@ def job():
     """Returns a job with these parts of a recipe, and these options."""
     base = Story().start().job
 
-    def build(recipe=None, minimum=3, **options):
-        terms = replace(base.terms, recipe=json.dumps(RECIPE | (recipe or {})).encode(), minimum=minimum)
+    def build(recipe=None, minimum=3, weight_cap_permille=1_500, **options):
+        encoded = json.dumps(RECIPE | (recipe or {})).encode()
+        terms = replace(base.terms, recipe=encoded, minimum=minimum, weight_cap_permille=weight_cap_permille)
         return replace(base, terms=terms, options=replace(base.options, **options))
 
     return build
@@ -124,6 +124,8 @@ def test_a_diff_that_is_cut_short_says_so(source):
         ({"minimum": 4}, {}, "falls from 4 to 3"),
         ({"aggregation": MEDIAN}, {}, "no longer robust"),
         ({"aggregation": MEDIAN}, {"aggregation": replace(MEDIAN, max_byzantine=1)}, "fewer malicious"),
+        ({"aggregation": SECURE}, {"aggregation": SECURE, "weight_cap_permille": 4_000}, "more of a masked sum"),
+        ({"aggregation": SECURE}, {"aggregation": replace(SECURE, bits=8)}, "largest changes"),
         ({"privacy_cost": 5}, {}, "privacy is off"),
         ({"privacy_cost": 5}, {"privacy_cost": 6}, "weaker guarantee"),
         ({"privacy_cost": 5, "privacy_unit": "id"}, {"privacy_cost": 5}, "same unit"),
@@ -133,6 +135,8 @@ def test_a_diff_that_is_cut_short_says_so(source):
         ({}, steps(1), "fewer rows"),
         (steps(100), steps(1), "fewer rows"),
         (steps(1, None), steps(1), "fewer rows"),
+        (steps(10, 1), steps(2, 5), "fewer rows"),
+        ({}, {"recipe": {"weight": "visits"}}, "sample weights"),
         ({}, timed(1), "fewer rows"),
         (timed(50), timed(1), "fewer rows"),
         ({"about": about_of({}, DAY_MS)}, {}, "beyond 1970-01-01"),
@@ -144,29 +148,35 @@ def test_only_the_weaker_direction_is_reported(job, strong, weak, sentence):
     assert weakened_protections(job(**weak), job(**weak)) == []
 
 
-def test_asking_for_a_scripts_sums_again_is_weaker(job):
+def test_asking_for_a_scripts_sums_is_weaker_unless_the_job_has_the_earlier_totals(job):
     first, continued = (job(recipe_with_sums(rounds)) for rounds in (0, 3))
+    asks = "The job asks for new exact sums over your rows."
 
     assert weakened_protections(first, continued) == []
-    assert weakened_protections(first, first) == ["The job asks for the script's exact sums again."]
+    assert weakened_protections(first, first) == [asks]
+    assert asks in weakened_protections(job(), first)
+
+
+def test_a_script_in_place_of_a_built_in_model_trains_on_rare_classes(job):
+    with_script = job(recipe_with_sums(3) | {"label": None, "columns": []})
+
+    assert weakened_protections(job(), with_script) == ["Rare classes or events are no longer excluded from training."]
 
 
 @pytest.mark.tier("ci")
-async def test_false_results_neither_end_the_search_nor_choose_the_comparison(tmp_path, monkeypatch):
+async def test_false_results_neither_end_the_search_nor_hide_a_finding(tmp_path):
     story = Story()
-    unmasked_model, unmasked = run(story), story.id
-    masked_model, masked = run(story, aggregation=SECURE), story.id
+    strict_model, strict = run(story, minimum=4), story.job
+    masked_model, masked = run(story, aggregation=SECURE), story.job
     run(story, file=b"sat out")
-    run(story, unmasked_model, file=b"sat out")
+    run(story, strict_model, file=b"sat out")
     sat_out = run(story, masked_model, file=b"sat out", aggregation=SECURE)
     run(story, sat_out)
-    state = story.society.state
-    jobs = [t.job(view(state, t.CONTRACT), id_) for id_ in (unmasked, masked)]
-    permits = {name_of(job): SimpleNamespace(terms=terms_of(job)) for job in jobs}
-    journal = SimpleNamespace(last=permits.get, permits=lambda *_, **__: [])
-    monkeypatch.setattr(ancestor, "journal_of", lambda _: SimpleNamespace(read=lambda: journal))
+    folder = Folder(tmp_path)
+    journal_of(folder).append(*(Permit(name_of(job), job.name, terms_of(job)) for job in (strict, masked)))
 
-    changes = await job_changes(Folder(tmp_path), state, story.job)
+    changes = await job_changes(folder, story.society.state, story.job)
 
-    assert changes["since"] == masked.hex()
-    assert [warning.code for warning in changes["warnings"]] == ["protection-weakened"]
+    first, second = changes["warnings"]
+    assert f"job {strict.id.hex()[:16]}, which you approved. The minimum of contributors falls" in first
+    assert f"job {masked.id.hex()[:16]}, which you approved. Updates are no longer masked." in second
