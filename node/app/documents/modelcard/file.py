@@ -156,7 +156,7 @@ def write_card(
     excerpt = prove_query(state, chain, lambda ledger: _read_proven(ledger, job, version, earlier))
     embedded = Embedded(job, excerpt, b"" if own is None else own.model_dump_json().encode())
     summary = b""
-    if not family_of(recipe_of(record)).has_tensors:
+    if _has_trees(record):
         if model is not None:
             summary = _summary_of(_check_model(model, record)).model_dump_json().encode()
         embedded = EmbeddedTrees(job, excerpt, embedded.own_results, summary)
@@ -192,7 +192,8 @@ def verify_card(
     except (Untrusted, Unprovable) as error:
         raise ModelCardError(f"the proof in {path} is invalid: {error}. Do not trust this card") from error
     CARD.require_unchanged(path, content, expected)
-    summary, warnings = _embedded_summary(embedded, record), _warnings(version, recipe_of(record))
+    summary = _embedded_summary(embedded, record)
+    warnings = _warnings(version, recipe_of(record))
     if lineage is None and claims_parent(recipe_of(record)):
         warnings += (
             "Do not rely on Protections for the whole model: the job continues an earlier one, which this card's "
@@ -225,7 +226,7 @@ def verify_card(
         signed_by=tuple(signed.org for signed in certified.certificate.signatures),
         has_unverified_results=bool(embedded.own_results),
         warnings=warnings,
-        is_trees=not family_of(recipe_of(record)).has_tensors,
+        is_trees=_has_trees(record),
         has_unverified_trees=summary is not None and model is None,
         privacy_unit=record.privacy_unit if is_private else None,
     )
@@ -267,26 +268,39 @@ def _render(
         own = read_own_results(embedded.own_results, record) if embedded.own_results else None
     except ValueError as error:
         raise ModelCardError(f"the card's section with a member's own results is invalid: {error}") from error
-    has_unit, has_trees = record.privacy_unit is not None, not family_of(recipe_of(record)).has_tensors
-    is_unneeded = (version == UNIT_FORMAT and not has_unit) or (
-        version == OPTIMIZER_FORMAT and record.server_optimizer is None
-    )
-    is_unneeded |= version == POOLING_FORMAT and not record.pooled_metrics
-    if isinstance(embedded, EmbeddedLineage):
-        is_unneeded = not (earlier or claims_parent(recipe_of(record))) or (bool(embedded.forest) and not has_trees)
-    else:
-        is_unneeded |= has_trees != isinstance(embedded, EmbeddedTrees)
-    if is_unneeded:
+    if not _fits_format(record, embedded, version):
         raise ModelCardError(f"format {version} cannot describe this kind of job. Do not trust this card")
     network, certified = genesis.body.name, embedded.excerpt.path.target
-    if has_trees:
+    if _has_trees(record):
         summary = _embedded_summary(embedded, record)
         element = CARD.element(TREES_FORMAT if lineage is None else LINEAGE_FORMAT, proof)
         return record, lineage, trees.render(network, certified, record, summary, own, element, lineage)
     loop = Loop.LEPTON if version == 1 else loop_of(recipe_of(record))
-    version = version or (UNIT_FORMAT if has_unit else PLAIN_FORMAT)
+    if version is None:
+        version = PLAIN_FORMAT if record.privacy_unit is None else UNIT_FORMAT
     element = CARD.element(version, proof)
     return record, lineage, render(network, certified, record, own, element, loop, lineage)
+
+
+def _fits_format(record: JobRecord, embedded: Embedded, version: int | None) -> bool:
+    """Whether the job has what the format is for."""
+    if isinstance(embedded, EmbeddedLineage):
+        if embedded.forest and not _has_trees(record):
+            return False
+        return bool(embedded.earlier) or claims_parent(recipe_of(record))
+    if _has_trees(record) != isinstance(embedded, EmbeddedTrees):
+        return False
+    if version == UNIT_FORMAT:
+        return record.privacy_unit is not None
+    if version == OPTIMIZER_FORMAT:
+        return record.server_optimizer is not None
+    if version == POOLING_FORMAT:
+        return bool(record.pooled_metrics)
+    return True
+
+
+def _has_trees(record: JobRecord) -> bool:
+    return not family_of(recipe_of(record)).has_tensors
 
 
 def _embedded_summary(embedded: Embedded, record: JobRecord) -> ForestSummary | None:

@@ -4,7 +4,8 @@ A card's author lists the earlier jobs, and verification checks that each one's 
 If a listed job continues one that is missing, the card claims no protection for the model.
 
 The ledger doesn't check a result: a member that runs a job alone can report any digest. So an honest author lists every
-job with that result. No proof shows that the list is complete, so the card says whose word it rests on.
+job with that result. No proof shows that the list is complete, and a dishonest author could list only such a decoy. So
+the card also claims no protection unless most of each job's participants took part in a listed parent.
 """
 
 from collections import deque
@@ -27,6 +28,7 @@ from node.ledger.state import Readable
 
 EARLIER_JOBS_MAX: Final = 256
 _UNKNOWN: Final = "This card does not show all the jobs that trained the starting model."
+_UNWITNESSED: Final = "At most half of a job's participants took part in the job that reported its starting model."
 _DECLARED: Final = "That the earlier jobs trained the starting model is only their participants' word."
 
 
@@ -37,15 +39,22 @@ class Lineage:
     jobs: tuple[JobRecord, ...]
 
     @cached_property
-    def is_complete(self) -> bool:
-        """Whether each job that continues another has a parent in the list."""
-        children = [job for job in self.jobs if claims_parent(terms.recipe_of(job))]
-        return all(any(_continues(child, parent) for parent in self.jobs) for child in children)
+    def doubt(self) -> str:
+        """Why other jobs than the listed ones may have trained the model; empty if there is no such reason."""
+        for child in self.jobs:
+            if not claims_parent(terms.recipe_of(child)):
+                continue
+            parents = [job for job in self.jobs if _continues(child, job)]
+            if not parents:
+                return _UNKNOWN
+            if not any(_most_took_part(child, parent) for parent in parents):
+                return _UNWITNESSED
+        return ""
 
     @property
     def epsilon(self) -> float | None:
         """The ε of all jobs together at the usual δ; None unless all were private for the same unit."""
-        if not self.is_complete or not all(map(self._has_same_privacy, self.jobs)):
+        if self.doubt or not all(map(self._has_same_privacy, self.jobs)):
             return None
         # Costs are μ², which add up under composition.
         cost = sum((job.protection.privacy_cost or 0) * job.privacy_cost_factor for job in self.jobs)
@@ -85,7 +94,7 @@ class Lineage:
                 "The ledger proves each job's terms, and the digest that its participants reported as its result. It "
                 "cannot prove that they trained that model, or that no other job did. Check who approved these jobs."
             ),
-            "" if self.is_complete else note(_UNKNOWN),
+            note(self.doubt) if self.doubt else "",
             note("Protections covers these jobs too. All other sections describe only the newest job."),
         )
 
@@ -96,7 +105,7 @@ class Lineage:
         """Why a protection of the newest job cannot be claimed for the model; empty if it can."""
         if lacking := [job.id.hex()[:16] for job in self.jobs if not holds(job)]:
             return f"Not throughout. This job had it, but these earlier jobs lacked it: {', '.join(lacking)}."
-        return "" if self.is_complete else f"Not proven throughout. This job had it. {_UNKNOWN}"
+        return f"Not proven throughout. This job had it. {self.doubt}" if self.doubt else ""
 
     def _secure(self) -> str:
         minimum = min(job.proposed.terms.minimum for job in self.jobs)
@@ -168,6 +177,12 @@ def read_lineage(ledger: Readable, record: JobRecord, earlier: Sequence[Digest])
 
 def _continues(child: JobRecord, parent: JobRecord) -> bool:
     return parent.proposed.height < child.proposed.height and parent.result.model.hex() == _start_digest(child)
+
+
+def _most_took_part(child: JobRecord, parent: JobRecord) -> bool:
+    participants = set(child.proposed.terms.participants)
+    witnesses = participants & {approval.org for approval in parent.job.approvals}
+    return 2 * len(witnesses) > len(participants)
 
 
 def _start_digest(job: JobRecord) -> str:

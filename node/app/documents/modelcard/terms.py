@@ -71,7 +71,9 @@ def history_names(recipe: Mapping[str, Any]) -> list[str]:
 
 def counted(record: JobRecord) -> str:
     """What the members' approvals count, in the singular."""
-    return "row" if not record.privacy_unit else "group" if record.privacy_unit == GROUP_IDS else "person"
+    if not record.privacy_unit:
+        return "row"
+    return "group" if record.privacy_unit == GROUP_IDS else "person"
 
 
 def model_section(record: JobRecord, recipe: Mapping[str, Any], loop: Loop) -> Html:

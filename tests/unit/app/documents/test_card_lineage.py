@@ -1,6 +1,7 @@
 """A continued job's card claims only the protections that all of its earlier jobs had."""
 
 import math
+from dataclasses import replace
 
 import pytest
 
@@ -162,6 +163,35 @@ def test_a_private_job_that_reports_another_jobs_model_proves_no_privacy(order, 
     assert verify(story, honest).warnings == ()
     assert Page(forged).text.count("only their participants' word") == 2
     assert "Earlier jobs Declared by members" in Page(forged).text
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_decoy_that_most_participants_did_not_run_gives_no_claim(count, verify):
+    story = Story()
+    model = run(story, file=b"model")
+    story.orgs = ORGS[:count]
+    run(story, file=b"model", epsilon=1, aggregation=replace(SECURE, secure=False), minimum=count)
+    decoy = story.id
+    story.orgs = ORGS
+    run(story, model, **PRIVATE)
+
+    forged = written_by_hand(story, cards.LINEAGE_FORMAT, (decoy,))
+
+    text = Page(forged).text
+    assert "Not proven throughout. This job had it. At most half" in text
+    assert "On in all" not in text
+    assert "for all 2 jobs" not in text
+    assert verify(story, forged).job == story.id.hex()
+
+
+def test_a_newcomer_does_not_cost_a_card_its_claims():
+    story = Story()
+    story.orgs = ORGS[:3]
+    model = run(story, **PRIVATE)
+    story.orgs = ORGS
+    run(story, model, **PRIVATE)
+
+    assert Page(story.card()).text.count("On in all 2 jobs") == 2
 
 
 def test_cards_of_format_7_verify_forever():
