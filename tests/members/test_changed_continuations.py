@@ -95,6 +95,7 @@ async def command(cluster, job, *options):
     words = ["--dir", cluster["m1"].folder.root, "job", "continue", job.id, "--rounds", 2, "--json", *options]
     result = await asyncio.to_thread(CliRunner().invoke, lepton, [*map(str, words)], catch_exceptions=False)
     assert result.exit_code == 0, result.output
+    assert "has no effect" not in result.output
     # The member's log is in the same output.
     (id_,) = [one["id"] for one in cluster["m1"].up.backend.jobs(None) if one["state"] == "proposed"]
     return SimpleNamespace(id=id_, transaction=bytes.fromhex(id_), height=cluster["m1"].height)

@@ -41,7 +41,7 @@ from node.base.types import PROTOCOL_VERSION, OrgId, is_org_id
 from node.learning.spec.families import Family, Feature, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
-from node.learning.spec.settings import UNUSED_TRAINING, PrivacySettings
+from node.learning.spec.settings import UNUSED_TRAINING, PrivacySettings, Training
 from node.learning.spec.sums import NOT_ROBUST
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
@@ -216,7 +216,7 @@ class JobFile(StrictModel):
             warn(Message.finding("setting-ignored", template, file=file))
         if parsed.family.owns_loop and (warning := stale_warning(file, parsed.recipe)):
             warn(warning)
-        if parsed.family.owns_loop and parsed.recipe.get("training", UNUSED_TRAINING) != UNUSED_TRAINING:
+        if parsed.family.owns_loop and _sets_training(parsed.recipe):
             template = (
                 "{file}: [recipe.training] has no effect, because the program has its own training loop; remove it"
             )
@@ -421,6 +421,15 @@ def with_program(file: Path, recipe: Any) -> Any:
 
 def _normalized(job: Any) -> Any:
     return form_of(family_of(job.get("recipe"))).normalize(job) if isinstance(job, Mapping) else job
+
+
+def _sets_training(recipe: Mapping[str, Any]) -> bool:
+    """Whether `training` differs from the placeholder. A continued job has that with its defaults written out."""
+    try:
+        training = Training.model_validate(recipe.get("training", UNUSED_TRAINING))
+    except ValidationError:
+        return True
+    return training != Training.model_validate(UNUSED_TRAINING)
 
 
 def read_job_file(file: Path) -> dict[str, Any]:
