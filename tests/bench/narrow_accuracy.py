@@ -11,8 +11,7 @@ import os
 import statistics
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +22,7 @@ from node.app.practice.plan import SCENARIOS
 from tests.bench.metrics import Metric
 from tests.bench.progress import progress
 from tests.tools import ROOT
-from tests.tools.reference_packages import installed
+from tests.tools.reference_packages import on_python_path
 
 EXAMPLES = ROOT / "docs" / "examples"
 SEEDS = 3
@@ -70,7 +69,7 @@ def measure_lora(root: Path, seeds: int = SEEDS) -> list[Metric]:
             quiet=True,
         )
 
-    with _packages("lora"):
+    with on_python_path("lora"):
         subprocess.run([sys.executable, "-c", _BASE_MODEL, root / "base"], check=True, stderr=subprocess.DEVNULL)
         return [_compare("lora_accuracy_loss_8_bits", run, seeds)]
 
@@ -88,19 +87,8 @@ def measure_segmentation(root: Path, seeds: int = SEEDS) -> list[Metric]:
         recipe = {"recipe.seed": seed, "recipe.reproducible": True}
         return lepton.simulate(example / "job.toml", data, settings=recipe | settings, seed=seed, quiet=True)
 
-    with _packages("segmentation"):
+    with on_python_path("segmentation"):
         return [_compare("segmentation_accuracy_loss_8_bits", run, seeds, "dice")]
-
-
-@contextmanager
-def _packages(topic: str) -> Iterator[None]:
-    """The simulator's processes inherit the environment."""
-    before = os.environ.get("PYTHONPATH", "")
-    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, (str(installed(topic)), before)))
-    try:
-        yield
-    finally:
-        os.environ["PYTHONPATH"] = before
 
 
 def _compare(

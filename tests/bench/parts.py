@@ -8,7 +8,7 @@ from pathlib import Path
 
 from node.app.practice.plan import read_scenario
 from node.base.sandbox.sandbox import why_not
-from tests.bench import compute, consortium, large_model, narrow_accuracy
+from tests.bench import compute, consortium, fedavg, large_model, narrow_accuracy
 from tests.bench.averaging import (
     AVERAGING_METRICS,
     PEAK_KINDS,
@@ -150,6 +150,16 @@ def _accuracy(model: str, measure: Callable[[Path, int], list[Metric]]) -> Bench
         lambda place: asyncio.to_thread(measure, place.root, place.count),
         narrow_accuracy.SEEDS,
         on_request=True,
+    )
+
+
+def _fedavg(workload: str) -> Benchmark:
+    return Benchmark(
+        (f"{workload}_loss_gap_over_scatter",),
+        lambda place: asyncio.to_thread(fedavg.measure_fedavg, place.root, workload, place.count),
+        fedavg.ROUNDS,
+        on_request=True,
+        seconds_max=None,
     )
 
 
@@ -307,6 +317,7 @@ PARTS: Mapping[str, Benchmark] = {
     "privacy-visits": Benchmark(UNIT_METRICS, lambda place: measure_units(place.root), on_request=True),
     "accuracy-cnn": _accuracy("cnn", narrow_accuracy.measure_cnn),
     "accuracy-lora": _accuracy("lora", narrow_accuracy.measure_lora),
+    **{f"accuracy-fedavg-{workload}": _fedavg(workload) for workload in fedavg.WORKLOADS},
     "segmentation": _accuracy("segmentation", narrow_accuracy.measure_segmentation),
     "sharing-rules": Benchmark(("decisions_per_s",), lambda place: measure_rulings()),
     "sharing": Benchmark(

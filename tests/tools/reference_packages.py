@@ -1,9 +1,11 @@
 """Installs the packages that Lepton's results are compared with, outside the project's environment."""
 
 import json
+import os
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.tools import ROOT
@@ -19,8 +21,9 @@ REQUIREMENTS = {
     "linkage": ("openmined-psi==2.0.6",),
     "lora": ("transformers==5.27.1", "peft==0.22.0", "accelerate==1.16.0"),
     "segmentation": ("monai==1.6.2", "nibabel==5.5.0"),
+    "pretrained": ("timm==1.1.0", "torchvision==0.29.2", "transformers==5.27.1"),
 }
-BORROWING = ("hivemind", "lora", "segmentation")
+BORROWING = ("hivemind", "lora", "segmentation", "pretrained")
 """Topics that use whichever of their dependencies the project has, to save a download of torch."""
 _PIP = (sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
 
@@ -36,6 +39,17 @@ def installed(topic: str = "statistics") -> Path:
         subprocess.run([*_PIP, "--upgrade", "--target", folder, *packages], check=True)
         stamp.write_text(wanted)
     return folder
+
+
+@contextmanager
+def on_python_path(topic: str) -> Iterator[None]:
+    """Let child processes, such as the simulator's, import a topic's packages."""
+    before = os.environ.get("PYTHONPATH", "")
+    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, (str(installed(topic)), before)))
+    try:
+        yield
+    finally:
+        os.environ["PYTHONPATH"] = before
 
 
 def _missing(requirements: Sequence[str]) -> list[str]:

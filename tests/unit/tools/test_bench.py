@@ -140,6 +140,10 @@ def test_the_parts_give_the_figures_that_were_promised():
         "sharing": ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         "accuracy-cnn": ("cnn_accuracy_loss_8_bits",),
         "accuracy-lora": ("lora_accuracy_loss_8_bits",),
+        **{
+            f"accuracy-fedavg-{name}": (f"{name}_loss_gap_over_scatter",)
+            for name in ("resnet", "minilm", "recommender")
+        },
         "segmentation": ("segmentation_accuracy_loss_8_bits",),
         "sharing-rules": ("decisions_per_s",),
         "averaging": (
