@@ -7,7 +7,9 @@ from typing import Final
 from node.base.messages import Message
 from node.base.types import OrgId
 from node.learning.spec.job import JobSpec
+from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobView, TrainingRound
+from node.ledger.contracts.training.protected_store import round_format
 
 LATE_CODE: Final = "always-late"
 LATE_ROUNDS_MIN: Final = 3
@@ -31,7 +33,7 @@ def always_late_note(job: JobView, records: Sequence[TrainingRound], org: OrgId)
     return first, Message.note(LATE_CODE, template, org=org, round=first, seconds=f"{cutoff_ms / 1000:g}")
 
 
-def always_last_notes(job: JobView, records: Sequence[TrainingRound]) -> list[str]:
+def always_last_notes(training: View, job: JobView, records: Sequence[TrainingRound]) -> list[str]:
     """In a job with `steps_min`, a note if one member finished last in the latest rounds, which all took too long."""
     limit = JobSpec.of(job).time_limit
     if limit is None or limit.steps_min is None:
@@ -41,26 +43,33 @@ def always_last_notes(job: JobView, records: Sequence[TrainingRound]) -> list[st
     if job.current is not None and job.current.model is None:
         opened.append(job.current.opened_ms)
     rounds = list(zip(_trained(job, records), pairwise(opened), strict=False))
-    if len(rounds) < LATE_ROUNDS_MIN:
-        return []
-    org = _commit_order(rounds[-1][0])[-1]
-    first = None
+    streak: list[int] = []
+    org = None
     for record, (begin_ms, end_ms) in reversed(rounds):
-        order = _commit_order(record)
-        if len(order) < 2 or order[-1] != org or end_ms - begin_ms < 1000 * limit.seconds:
+        *others, last = _finishing_order(training, job, record)
+        if not others or org not in (None, last) or end_ms - begin_ms < 1000 * limit.seconds:
             break
-        first = record.training_round
-    if first is None or rounds[-1][0].training_round - first + 1 < LATE_ROUNDS_MIN:
+        org = last
+        streak.append(record.training_round)
+    if len(streak) < LATE_ROUNDS_MIN:
         return []
     template = (
         "{org} has finished last in every round since round {round}, and each took over {seconds} s. If the time limit "
         "cuts its training short, the model learns less from its data. `{lepton job logs}` there has its steps."
     )
-    return [Message.note(LATE_CODE, template, org=org, round=first, seconds=f"{limit.seconds:g}")]
+    return [Message.note(LATE_CODE, template, org=org, round=min(streak), seconds=f"{limit.seconds:g}")]
 
 
 def _trained(job: JobView, records: Sequence[TrainingRound]) -> list[TrainingRound]:
     return [record for record in records if record.training_round <= job.terms.rounds]
+
+
+def _finishing_order(training: View, job: JobView, record: TrainingRound) -> list[OrgId]:
+    """With narrow updates, nobody commits before all have measured, so only the measures show who was last."""
+    format_ = round_format(training, job.id, record.training_round)
+    if format_.measured == set(job.terms.participants):
+        return [measure.org for measure in format_.measures]
+    return _commit_order(record)
 
 
 def _commit_order(record: TrainingRound) -> list[OrgId]:

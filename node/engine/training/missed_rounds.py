@@ -36,7 +36,9 @@ def why_missed(job: JobView, record: TrainingRound, org: OrgId, error: str | Non
         return f"it committed an update, but did not deliver it or its sum within {setting}"
     if (cutoff_ms := JobSpec.of(job).cutoff_ms) is not None:
         cause = f"it did not finish within the job's time limit of {cutoff_ms / 1000:g} s"
-        return f"{cause}, {'could not train, ' if error is None else ''}or showed no progress for {setting}"
+        if error is None:
+            cause += ", could not train"
+        return f"{cause}, or showed no progress for {setting}"
     if error is None:
         return f"it showed no progress for {setting}, or could not train. `lepton job logs` there says which"
     return (
@@ -52,7 +54,7 @@ def missed_round_notes(training: View, job: JobView, offline: Container[str]) ->
     """
     records = _closed(training, job, range(max(1, job.training_round - ROUNDS_READ_MAX), job.training_round + 1))
     notes: list[tuple[int, str]] = []
-    always_late = always_last_notes(job, records)
+    always_late = always_last_notes(training, job, records)
     for org in job.terms.participants:
         causes = [(why_missed(job, record, org), record.training_round) for record in records]
         absence = list(takewhile(lambda entry: entry[0] is not None, reversed(causes)))

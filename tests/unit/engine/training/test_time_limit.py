@@ -2,14 +2,18 @@
 
 import asyncio
 import json
+from contextlib import aclosing
 
 import pytest
 
-from node.base.codec import encode
+from node.base.codec import decode, encode
 from node.base.messages import has_code
+from node.engine.exchange.requests import Ask
 from node.engine.training.late_members import LATE_CODE
 from node.engine.training.missed_rounds import missed_round_notes
+from node.engine.training.requests import ResultRequest
 from node.learning.spec.job import JobSpec
+from node.learning.spec.time_limit import TimeLimit
 from node.ledger.contracts.training import JobState, Late, Phase
 from node.ledger.contracts.training.protected_store import round_format
 from tests.tools.secure_world import assert_weighted_mean, secure_world
@@ -61,6 +65,20 @@ def record_endings(learner):
 
     learner.train = recorded
     return endings
+
+
+def stall_sums(server, victims):
+    """Make a reducer send its sums to these members only just before they would give up."""
+    serve = server.serve
+
+    async def stalling(peer, request):
+        async with aclosing(serve(peer, request)) as answer:
+            async for chunk in answer:
+                if peer in victims and decode(Ask, request).kind == ResultRequest.TAG:
+                    await asyncio.sleep(4)
+                yield chunk
+
+    server.serve = stalling
 
 
 async def test_a_secure_round_closes_at_the_limit_with_the_mean_of_the_others(tmp_path):
@@ -228,6 +246,34 @@ async def test_a_member_that_finishes_and_then_withholds_gets_no_smaller_sum(tmp
 
         assert final == {("m1", "m2", "m3")}
         assert world.job.state is JobState.DONE
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize(
+    ("recipe", "victims", "contributors"),
+    [(RECIPE, ["m3"], 3), (RECIPE, ["m2", "m3"], 4), (b"{}", ["m3"], 4)],
+    ids=["one victim", "the round opens only with a quorum", "no limit"],
+)
+async def test_a_reducer_that_stalls_its_sum_can_make_fewer_than_a_third_late(tmp_path, recipe, victims, contributors):
+    async with secure_world(tmp_path, rounds=2, **TERMS | {"recipe": recipe}) as world:
+        stall_sums(world.members["m0"].server, victims)
+        start(world, 8, 8, 8, 8)
+
+        await seconds_until_done(world)
+
+        assert len(world.record(2).candidates) == contributors
+
+
+async def test_the_slowest_member_of_a_narrow_job_is_named_although_it_commits_first(tmp_path, monkeypatch):
+    monkeypatch.setattr(JobSpec, "time_limit", TimeLimit(seconds=1, steps_min=5))
+    async with running(tmp_path, [1e-2] * 4, EIGHT) as world:
+        world.delay = lambda org: 0.0 if org == "m1" else 0.01
+        world.members["m1"].learner.takes_s = 3
+
+        await world.finished()
+
+        assert world.record(2).commitments[0].org == "m1"
+        assert [note.partition(" in every")[0] for note in late_notes(world)] == ["m1 has finished last"]
 
 
 async def test_a_narrow_round_has_full_width_without_a_late_member(tmp_path, monkeypatch):
