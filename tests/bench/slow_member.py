@@ -5,7 +5,8 @@ IID. A step waits instead of computing, as for a GPU, so that the members don't 
 steps take three times as long, and the limit is what the others need for all of theirs.
 
 `timed_over_fixed`: the target is the lowest loss of the job without a limit, on test rows from all members. The metric
-is the ratio of the two jobs' times until a model has that loss, by the ledger, from the opening of round 1.
+is the ratio of the two jobs' times until a model has that loss, by the ledger, from the opening of round 1. The default
+rounds end before the loss has converged, and take about three minutes.
 """
 
 import asyncio

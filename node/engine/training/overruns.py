@@ -56,7 +56,7 @@ class Overruns:
             await _end(task)
 
     async def stop_all(self) -> None:
-        """End that of every job."""
+        """End every training that has outlasted its round."""
         for job in tuple(self._tasks):
             await self.stop(job)
 
@@ -90,6 +90,6 @@ async def _end(training: asyncio.Task[Any]) -> None:
 
 
 def _discard(training: asyncio.Task[Any]) -> None:
-    """Take note of an error, which asyncio would otherwise log. The next round meets it again if it lasts."""
+    """Retrieve the error, which asyncio would otherwise log. If its cause lasts, the next round reports it."""
     if not training.cancelled():
         training.exception()

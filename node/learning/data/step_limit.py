@@ -15,12 +15,12 @@ from node.learning.spec.variables import SIMULATION_VARIABLE
 
 
 @dataclass(slots=True)
-class _Habits:
+class _LastLoop:
     has_manual_updates: bool = False
     """Whether this process's last loop ended without a step of a PyTorch optimizer. Each batch then counts as one."""
 
 
-_habits = _Habits()
+_last_loop = _LastLoop()
 
 
 class StepLimit:
@@ -57,13 +57,13 @@ class StepLimit:
                 has_stepped = False
                 yield batch
                 if has_stepped:
-                    _habits.has_manual_updates = False
-                if has_stepped or _habits.has_manual_updates:
+                    _last_loop.has_manual_updates = False
+                if has_stepped or _last_loop.has_manual_updates:
                     steps += 1
                     if self.is_reached(steps):
                         return
         if not steps:
-            _habits.has_manual_updates = True
+            _last_loop.has_manual_updates = True
 
 
 def step_limit(limit: TimeLimit | None) -> StepLimit | None:

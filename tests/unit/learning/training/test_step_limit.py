@@ -53,7 +53,7 @@ AGE = [{"kind": "numeric", "name": "age", "range": [0, 100]}]
 
 @pytest.fixture(autouse=True)
 def new_process(monkeypatch):
-    monkeypatch.setattr(module, "_habits", module._Habits())
+    monkeypatch.setattr(module, "_last_loop", module._LastLoop())
 
 
 def parse(**fields):
