@@ -61,6 +61,12 @@ DECLARED: Final = (
         "table and the data has changed.",
     ),
     Declaration(
+        "fails-at-time-limit",
+        Outcome.STOPS,
+        "The script fails if the time limit ends a round early, so it would fail at a slow member. Fix the error that "
+        "the message quotes, or remove `steps_min`.",
+    ),
+    Declaration(
         "kept-modules-of-last-round",
         Outcome.DETAIL,
         "The modules in `keep` have the last round's state, even if the best model is from an earlier round.",

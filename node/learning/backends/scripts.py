@@ -113,6 +113,8 @@ class ScriptBackend(NetworkBackend):
         try:
             if checks:
                 warnings = script.finish_and_check(final and load(*final), recipe.selected_metric)
+                if recipe.time_limit is not None and recipe.time_limit.steps_min is not None:
+                    warnings += script.check_time_limit(recipe.time_limit.steps_min)
             else:
                 script.finish(final and load(*final))
         except ScriptError as error:

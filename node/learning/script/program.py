@@ -3,7 +3,7 @@
 import os
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -26,6 +26,7 @@ from node.learning.script.environment import WRAPPED_VARIABLE, ScriptError, log_
 from node.learning.script.export.report import SavedModel, why_no_predictions
 from node.learning.script.export.run import export_files
 from node.learning.script.export.state_dict import stored_state_dict
+from node.learning.script.extra_rounds import probe_warnings, time_limit_warnings
 from node.learning.script.frozen import require_same_frozen
 from node.learning.script.initial import initial_tensors
 from node.learning.script.layout import (
@@ -284,9 +285,18 @@ class ScriptProgram:
         try:
             with _new_process() as process:
                 warnings = score_warnings(trained, metric, lambda: Scored.of(*self._send(process, request, excluded)))
-                return [*warnings, *_probe(process)] if probes else warnings
+                return [*warnings, *probe_warnings(process)] if probes else warnings
         except ScriptError as error:
             return [failure_warning(error)]
+
+    def check_time_limit(self, steps_min: int) -> list[str]:
+        """Test in a new process that the script survives a round that ends after this many steps."""
+
+        def send(request: Config) -> None:
+            with _new_process() as process:
+                self._send(process, request, b"")
+
+        return time_limit_warnings(send, site.first_round, steps_min)
 
     def state_dict(self, model: StandIn) -> bytes | None:
         """Return the script's state dict as safetensors. None if only the running script knows all of it."""
@@ -408,15 +418,6 @@ def _never_trains() -> bool:
     """One idle round may be a warm-up from a rate of 0, and later ones may follow convergence."""
     job_rounds = int(os.environ.get(ROUNDS_VARIABLE, "1")) - site.first_round + 1
     return site.idle_rounds is not None and site.idle_rounds >= min(_IDLE_ROUNDS, job_rounds)
-
-
-def _probe(process: ScriptProcess | ScriptRanks) -> list[str]:
-    print("lepton: training two more rounds in a new process, to test that the script keeps the global model")
-    # The shifted model can make the script fail for reasons that no job would meet.
-    with suppress(ScriptError):
-        warnings: list[str] = process.call({"do": "probe"})[0]["warnings"]
-        return warnings
-    return []
 
 
 def _choose_ranks(config: Config) -> None:

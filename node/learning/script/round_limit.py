@@ -44,12 +44,15 @@ _state: Final = _State()
 
 
 def begin(request: Mapping[str, Any]) -> None:
-    """Start the clock for a request to train. A dry run and a simulation train all steps."""
+    """Start the clock of a round. A dry run and a simulation train all steps, unless they test the limit."""
     _state.limit = None
     if (terms := request.get("time_limit")) is None:
         return
-    is_timed = not request.get("is_trial") and SIMULATION_VARIABLE not in os.environ
-    _state.limit = StepLimit(terms["seconds"] if is_timed else math.inf, terms["steps_min"])
+    seconds = terms["seconds"]
+    is_rehearsal = request.get("is_trial") or SIMULATION_VARIABLE in os.environ
+    if is_rehearsal and not request.get("tests_limit"):
+        seconds = math.inf
+    _state.limit = StepLimit(seconds, terms["steps_min"])
     _state.limit.on_any_rank = lambda is_over: any(gather_from_ranks(is_over))
 
 
@@ -92,7 +95,7 @@ def limited[T](batches: Iterable[T], count: int) -> Iterator[T]:
 
 
 def _schedulers() -> list[LRScheduler]:
-    """The script's schedulers that count steps. One that it creates anew in each round needs no help."""
+    """The script's schedulers that count steps. One that it recreates in each round needs no skipping."""
     if _state.schedulers is None:
         # `isinstance` would run the `__class__` property of proxies.
         found = [one for one in gc.get_objects() if issubclass(type(one), LRScheduler)]

@@ -7,6 +7,7 @@ import torch
 from torch.optim import lr_scheduler
 
 import lepton
+from node.base.messages import has_code
 from node.learning.script import program, round_limit, runner
 from node.learning.script.batching import begin_round, end_rounds
 from node.learning.spec.time_limit import TIME_LIMIT_SETTING, TimeLimit
@@ -143,3 +144,23 @@ def test_the_recipes_limit_reaches_the_script(script, tmp_path, monkeypatch, bat
     assert program.site.ranks == ranks
     assert model.state_dict()[NAME].item() == 1 + steps
     assert (round_limit.UNUSED in program.site.warnings) == (steps == 10)
+
+
+@pytest.mark.tier("release")
+@pytest.mark.parametrize(
+    ("batches", "fails"),
+    [
+        ("(next(one) for one in [iter(lepton.batches([0], steps_per_round=10))] * 10)", True),
+        ("lepton.batches([0], steps_per_round=10)", False),
+    ],
+)
+def test_a_check_finds_a_script_that_fails_only_at_the_limit(script, tmp_path, batches, fails):
+    (tmp_path / "program/training-script/train.py").write_text(SCRIPT.replace("BATCHES", batches))
+    config = CONFIG | {TIME_LIMIT_SETTING: TimeLimit(seconds=4, steps_min=2)}
+    script.load_data("data", config)
+    script.train(stand_in(), None, config)
+
+    warnings = script.check_time_limit(2)
+
+    assert [has_code(warning, "fails-at-time-limit") for warning in warnings] == [True] * fails
+    assert all("Read its batches with a `for` loop" in warning for warning in warnings)
