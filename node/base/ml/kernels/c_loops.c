@@ -11,6 +11,7 @@
 #include <float.h>
 #include <math.h>
 #include <stdint.h>
+#include <stdlib.h>
 #include <string.h>
 
 #if __BYTE_ORDER__ != __ORDER_LITTLE_ENDIAN__ || FLT_EVAL_METHOD == 1 || FLT_EVAL_METHOD == 2 || defined(__FAST_MATH__)
@@ -151,25 +152,36 @@ LOOP int apply_mean(const f32 *base, const i32 *sums, double divisor, f32 *restr
     return peak < EXPONENT_BITS;
 }
 
+/* Two stages of a Hadamard transform, in place. The operands are numbers or vectors. */
+#define BUTTERFLY(type, first, second, third, fourth) { \
+    type a = first + second, b = first - second; \
+    type c = third + fourth, d = third - fourth; \
+    first = a + c, second = b + d, third = a - c, fourth = b - d; \
+}
+
 /* Defines the unnormalized Hadamard transform of a power of two from 16 on. Two stages share each pass. */
 #define HADAMARD(name, type) \
-    INLINE void name##_stages(type *x, Py_ssize_t size, Py_ssize_t half) { \
-        for (type *first = x; first < x + size; first += 4 * half) { \
-            type *second = first + half, *third = second + half, *fourth = third + half; \
-            INDEPENDENT for (Py_ssize_t i = 0; i < half; i++) { \
-                type a = first[i] + second[i], b = first[i] - second[i]; \
-                type c = third[i] + fourth[i], d = third[i] - fourth[i]; \
-                first[i] = a + c, second[i] = b + d, third[i] = a - c, fourth[i] = b - d; \
-            } \
-        } \
-    } \
+    typedef type name##_two __attribute__((vector_size(2 * sizeof(type)))) UNALIGNED; \
+    typedef type name##_four __attribute__((vector_size(4 * sizeof(type)))) UNALIGNED; \
     INLINE void name(type *x, Py_ssize_t size) { \
-        /* With constants, the compiler can vectorize these short passes. */ \
-        name##_stages(x, size, 1); \
-        name##_stages(x, size, 4); \
+        /* The compiler vectorizes the two short passes badly. Wider shuffles would be slow without AVX2. */ \
+        for (name##_two *at = (name##_two *)x; at < (name##_two *)(x + size); at += 4) { \
+            name##_two first = {at[0][0], at[2][0]}, second = {at[0][1], at[2][1]}; \
+            name##_two third = {at[1][0], at[3][0]}, fourth = {at[1][1], at[3][1]}; \
+            BUTTERFLY(name##_two, first, second, third, fourth) \
+            at[0] = (name##_two){first[0], second[0]}, at[1] = (name##_two){third[0], fourth[0]}; \
+            at[2] = (name##_two){first[1], second[1]}, at[3] = (name##_two){third[1], fourth[1]}; \
+        } \
+        for (name##_four *at = (name##_four *)x; at < (name##_four *)(x + size); at += 4) { \
+            BUTTERFLY(name##_four, at[0], at[1], at[2], at[3]) \
+        } \
         Py_ssize_t half = 16; \
         for (; 4 * half <= size; half *= 4) { \
-            name##_stages(x, size, half); \
+            for (type *at = x; at < x + size; at += 4 * half) { \
+                INDEPENDENT for (Py_ssize_t i = 0; i < half; i++) { \
+                    BUTTERFLY(type, at[i], at[i + half], at[i + 2 * half], at[i + 3 * half]) \
+                } \
+            } \
         } \
         if (half < size) { \
             INDEPENDENT for (Py_ssize_t i = 0; i < half; i++) { \
@@ -256,10 +268,12 @@ LOOP void checksums(const i32 *values, const i64 *factors, i64 *restrict out, Py
 #define IS_ROTATABLE(width) ((width) >= 16 && (width) <= 16384 && ((width) & ((width) - 1)) == 0)
 #define HAS_ROWS(values, rows, width) (values.len / 4 / (width) == (rows) && values.len == 4 * (rows) * (width))
 
-/* Room for a row of 64-bit values, which some platforms' threads don't have on their stack. */
-static void release_scratch(void **scratch) { PyMem_Free(*scratch); }
+/* Room for a row of 64-bit values, which some platforms' threads don't have on their stack. It begins at a cache
+ * line, so that no vector spans two. */
+#define CACHE_LINE_BYTES 64
+static void release_scratch(void **scratch) { free(*scratch); }
 #define SCRATCH(name, width) \
-    void *name __attribute__((cleanup(release_scratch))) = PyMem_Malloc(8 * (width)); \
+    void *name __attribute__((cleanup(release_scratch))) = aligned_alloc(CACHE_LINE_BYTES, 8 * (width)); \
     if (name == NULL) return PyErr_NoMemory()
 
 static PyObject *call_quantize(PyObject *module, PyObject *arguments) {
