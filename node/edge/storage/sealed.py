@@ -43,7 +43,8 @@ class FileSealer:
         """Decrypt the content of the file `name`. Raises `FileDamaged`."""
         if len(sealed) < 1 + _NONCE_BYTES + _TAG_BYTES or sealed[:1] != _VERSION:
             raise FileDamaged(f"{name} is not an encrypted Lepton file: delete it and it will be recreated")
-        nonce, rest = sealed[1 : 1 + _NONCE_BYTES], sealed[1 + _NONCE_BYTES :]
+        nonce = sealed[1 : 1 + _NONCE_BYTES]
+        rest = memoryview(sealed)[1 + _NONCE_BYTES :]
         for cipher in self._ciphers:
             with suppress(InvalidTag):
                 return cipher.decrypt(nonce, rest, _VERSION + name.encode())

@@ -7,6 +7,8 @@ Invariants:
   it leaves. The stored steps always give the same measure.
 - A member that has lost measured steps sits the round out. Other steps could also exceed the round's ranges.
 - The steps are deleted once the masked update is on disk.
+
+Unless the model is large, the steps also stay in memory, so their file is read again only after a restart.
 """
 
 import asyncio
@@ -14,6 +16,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
+import numpy as np
+
+from node.base.buffers.storage import in_memory, stays_on_disk
 from node.base.ml.ports import LearnerError
 from node.core.averaging.sum import Contribution, Int32s, Layout
 from node.core.averaging.sum.peaks import Groups, MeasuredSteps, Peaks, pieces_of
@@ -22,7 +27,7 @@ from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.secure import SecureAggregation
 from node.engine.training.secure.holding import round_without_format
 from node.engine.training.step import Services, Step
-from node.engine.training.stored_steps import StepsFile, StepsHeader, StepsLostError
+from node.engine.training.stored_steps import HeldSteps, StepsFile, StepsHeader, StepsLostError
 
 STEPS_LOST = "The training result that it has measured is missing or damaged, as after a restore from a backup"
 OTHER_FORMAT = (
@@ -40,8 +45,11 @@ class Measurer:
 
     async def store(self, step: Step, base: State, contribution: Contribution, seed: bytes) -> bytes:
         """Store the steps of a new update with the secret `seed`, and return their masked measure."""
+        step.running.data.steps = None
         async with Heartbeat("measuring its update", step.watch, self.services.clock):
-            return await asyncio.to_thread(self._store, step, base, contribution, seed)
+            masked, held = await asyncio.to_thread(self._store, step, base, contribution, seed)
+        step.running.data.steps = held
+        return masked
 
     async def header(self, step: Step) -> StepsHeader | None:
         """That of the stored steps for the round's base and scale, if there are any."""
@@ -62,19 +70,31 @@ class Measurer:
 
     def steps(self, step: Step, header: StepsHeader) -> Contribution:
         """The stored steps. Reading them can raise `StepsLostError`. Blocking."""
+        held = step.running.data.steps
+        if held is not None and held.header == header:
+            return MeasuredSteps([held.values], header.length, header.norm)
         return MeasuredSteps(self._file(step).pieces(header), header.length, header.norm)
 
     async def delete(self, step: Step) -> None:
         """Delete the round's steps, if there are any."""
+        step.running.data.steps = None
         path = self.services.store.steps_path(step.job.id, step.record.training_round)
         await asyncio.to_thread(partial(path.unlink, missing_ok=True))
 
-    def _store(self, step: Step, base: State, contribution: Contribution, seed: bytes) -> bytes:
+    def _store(
+        self, step: Step, base: State, contribution: Contribution, seed: bytes
+    ) -> tuple[bytes, HeldSteps | None]:
         assert contribution.norm is not None, "the policy's `norm_max` also applies to stored steps"
         peaks = Peaks(self._groups(step, base))
         header = StepsHeader(seed, contribution.length, step.record.exponent, contribution.norm.hex())
-        self._file(step).write(header, _measuring(step, peaks, pieces_of(contribution)))
-        return self._masked(step, peaks, seed)
+        pieces = _measuring(step, peaks, pieces_of(contribution))
+        held = None
+        size = 4 * contribution.length
+        if not stays_on_disk(size):
+            held = HeldSteps(header, np.frombuffer(in_memory(size), np.int32))
+            pieces = _copying(pieces, held.values)
+        self._file(step).write(header, pieces)
+        return self._masked(step, peaks, seed), held
 
     def _measure_again(self, step: Step, base: State, header: StepsHeader) -> bytes:
         peaks = Peaks(self._groups(step, base))
@@ -111,4 +131,12 @@ def _measuring(step: Step, peaks: Peaks, pieces: Iterable[Int32s]) -> Iterator[I
     for piece in pieces:
         peaks.add(piece)
         step.watch.progress.add(piece.nbytes)
+        yield piece
+
+
+def _copying(pieces: Iterable[Int32s], out: Int32s) -> Iterator[Int32s]:
+    at = 0
+    for piece in pieces:
+        out[at : at + piece.size] = piece
+        at += piece.size
         yield piece

@@ -40,6 +40,14 @@ class StepsHeader:
 
 
 @dataclass(frozen=True, slots=True)
+class HeldSteps:
+    """A copy in memory of the file with this header."""
+
+    header: StepsHeader
+    values: Int32s
+
+
+@dataclass(frozen=True, slots=True)
 class StepsFile:
     """One round's steps for one base model. All methods block, and can raise `OSError`."""
 

@@ -61,7 +61,7 @@ STEPS_MAX: Final = 1 << VALUE_BITS - 1
 _AES_BLOCK_BYTES: Final = 16
 _CHECKSUMS_POSITION: Final = 1 << 60
 """The first byte of each keystream that masks checksums."""
-_PIECE_VALUES: Final = 1 << 17
+_PIECE_VALUES: Final = 1 << 16
 """Values masked at a time. They stay in the CPU cache while all masks are added."""
 _ZEROS: Final = memoryview(bytes(4 * _PIECE_VALUES))
 

@@ -50,7 +50,9 @@ class Groups:
             return cls(layout, of_leaf, 0)
         spans = _group_spans(parameters, leaf)
         for group, (start, stop) in enumerate(spans):
-            has_no_zero = base[start * leaf : stop * leaf].reshape(-1, leaf).all(axis=1)
+            # Comparing is faster than the cast in `all`.
+            is_nonzero = base[start * leaf : stop * leaf] != 0
+            has_no_zero = is_nonzero.reshape(-1, leaf).all(axis=1)
             of_leaf[start:stop][has_no_zero] = group
         return cls(layout, of_leaf, len(spans))
 

@@ -24,6 +24,7 @@ from node.ledger.contracts.training import JobState, Leave, Measure, Phase, Trai
 from node.ledger.contracts.training.measure_types import RoundFormat
 from node.ledger.contracts.training.state_keys import format_key, round_key
 from tests.tools.job_consent import MemoryJournal, permit_jobs
+from tests.tools.large_models import as_large_model
 from tests.tools.secure_world import in_phase
 from tests.tools.variants import in_release, sample
 from tests.unit.engine.training.test_forged_state import adopt, adopt_while_running
@@ -125,6 +126,20 @@ async def test_a_member_that_has_lost_its_measured_steps_sits_out(tmp_path, loss
         assert "sits out round 1" in trouble(world)
         assert "that it has measured is missing" in trouble(world)
     assert len(submitted(world, "measure")) == member.learner.trainings == 1
+
+
+@pytest.mark.parametrize("on_disk", [False, in_release(True)])
+async def test_a_running_member_reads_its_steps_again_only_if_the_model_stays_on_disk(tmp_path, on_disk):
+    with as_large_model(on_disk=on_disk):
+        async with running(tmp_path, [1e-2], EIGHT) as world:
+            world.members["m3"].learner.takes_s = 0.5
+            await world.until(lambda job: job.current is not None and "m0" in job.awaiting_format(job.current))
+            (path,) = steps_of(world)
+            path.write_bytes(path.read_bytes()[:-1])
+
+            await world.until(lambda job: job.current is not None and job.current.phase is not Phase.COMMITTING)
+
+            assert ("m0" in world.job.current.candidates) != on_disk
 
 
 async def test_the_journal_allows_one_measure_for_each_of_three_bases_and_none_in_a_private_job(tmp_path):
