@@ -9,6 +9,7 @@ job. Rules:
 """
 
 import json
+import math
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -21,6 +22,7 @@ from node.app.authoring.files.protection_tables import aggregation_as_json
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe, canonical_json
+from node.learning.spec.settings import CHANGES_SINCE
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 _FILE: Final = Path("the continued job")
@@ -62,11 +64,28 @@ def changed(
     # Reading the file has given the other fields the defaults of new jobs.
     names = [name for name in (*_CHANGEABLE, "privacy") if name not in before.inapplicable]
     recipe = before.model_copy(update={name: getattr(after, name) for name in names})
+    if protocol >= CHANGES_SINCE:
+        recipe = _with_position_of(before, recipe)
     terms = replace(new.terms, recipe=canonical_json(recipe.model_dump()))
     if not _names(settings, "aggregation.weighting") and not new.aggregation.is_robust:
         terms = replace(terms, weight_cap_permille=proposal.terms.weight_cap_permille)
     options = replace(new.options, about=proposal.options.about)
     return JobProposal(terms, options, (*warnings, *new.notes))
+
+
+def _with_position_of(before: Recipe, recipe: Recipe) -> Recipe:
+    """Let `recipe` go on in the data where `before` would, although its rounds or batches have another size."""
+    if before.start is None or not before.family.has_tensors:
+        return recipe
+    old, new = before.training, recipe.training
+    if old.steps_per_round is None or new.steps_per_round is None:
+        return recipe
+    steps = before.start.steps_before(old.steps_per_round)
+    if old.batch_rows is not None and new.batch_rows is not None:
+        steps = math.ceil(steps * old.batch_rows / new.batch_rows)
+    if steps == before.start.steps_before(new.steps_per_round):
+        return recipe
+    return recipe.model_copy(update={"start": before.start.model_copy(update={"steps": steps})})
 
 
 def _require_changeable(name: str, recipe: Recipe) -> None:

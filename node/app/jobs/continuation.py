@@ -15,6 +15,7 @@ from node.app.jobs.options import options_from_json
 from node.app.jobs.proposal import stage
 from node.app.jobs.stored_model import require_intact, require_job_model
 from node.base.buffers.mapped import read_or_map
+from node.base.buffers.views import Buffer
 from node.base.errors import ExplainedError
 from node.base.limits import MAX_UPDATE_DEFAULT
 from node.base.messages import Message
@@ -57,15 +58,7 @@ def continued(
     """
     if rounds is not None and not 1 <= rounds <= ROUNDS_MAX:
         raise ContinuationError(f"rounds must be from 1 to {ROUNDS_MAX:,}, not {rounds}")
-    if job["model"] is None:
-        raise ContinuationError("the job has no model yet")
-    if job["model_path"] is None:
-        raise ContinuationError(
-            f"this member does not have the job's model; to fetch it, run: lepton model restore {job['id'][:16]}"
-        )
-    require_intact(Path(job["model_path"]), job["model"], job["id"][:16])
-    require_job_model(job, Path(job["model_path"]))
-    file = read_or_map(Path(job["model_path"]))
+    file = _verified_model(job)
     recipe = JobSpec.from_json(job["recipe"]).recipe
     version = recipe.next_version
     if recipe.follows_pytorch:
@@ -74,13 +67,7 @@ def continued(
     start = start_of(file, version)
     stage_start(folder.models, file)
     start = _start_after(recipe, start, job["model_round"], protocol, resume_schedule=resume_schedule)
-    if start.schedule_rounds is not None and protocol < CHANGES_SINCE:
-        start = start.model_copy(update={"schedule_rounds": None})
-        if not resume_schedule:
-            warn(
-                f"The network has protocol version {protocol}, so the job's rounds are numbered on, and its "
-                "schedule resumes. To start it again, run `lepton network upgrade` and continue the job again."
-            )
+    start = _for_protocol(start, protocol, warn, resume_schedule=resume_schedule)
     terms = JobTerms(
         name=job["name"],
         purpose=job["purpose"],
@@ -197,6 +184,19 @@ def stage_program(job: Mapping[str, Any], folder: Folder, warn: Callable[[str], 
     stage(folder, program, None, shared)
 
 
+def _verified_model(job: Mapping[str, Any]) -> Buffer:
+    """The file of the job's result."""
+    if job["model"] is None:
+        raise ContinuationError("the job has no model yet")
+    if job["model_path"] is None:
+        raise ContinuationError(
+            f"this member does not have the job's model; to fetch it, run: lepton model restore {job['id'][:16]}"
+        )
+    require_intact(Path(job["model_path"]), job["model"], job["id"][:16])
+    require_job_model(job, Path(job["model_path"]))
+    return read_or_map(Path(job["model_path"]))
+
+
 def _with_more_trees(
     terms: JobTerms, recipe: Recipe, file: bytes, rounds: int | None, warn: Callable[[str], None]
 ) -> JobTerms:
@@ -272,16 +272,33 @@ def require_approved(journal: Journal, job: str, inherited: Collection[str]) -> 
 
 def _start_after(recipe: Recipe, model: Start, model_round: int, protocol: int, *, resume_schedule: bool) -> Start:
     """The `start` entry of a recipe that continues `recipe` from the model of `model_round`."""
-    earlier = recipe.start
-    position = model_round + (0 if earlier is None else earlier.rounds_before)
-    if not resume_schedule or not recipe.family.has_tensors:
-        position = 0
-    total = model_round + (0 if earlier is None else earlier.rounds)
-    if earlier is not None and recipe.family.runs_program:
-        return model.model_copy(update={"frozen": earlier.frozen, "rounds": total, "schedule_rounds": position})
+    earlier = recipe.start or Start(sha256=model.sha256, values=model.values)
+    total = earlier.rounds + model_round
+    position = 0
+    if resume_schedule and recipe.family.has_tensors:
+        position = earlier.rounds_before + model_round
+    steps = None
+    if earlier.steps is not None and recipe.training.steps_per_round is not None:
+        steps = earlier.steps + model_round * recipe.training.steps_per_round
+    counts = {"rounds": total, "schedule_rounds": position, "steps": steps}
+    if recipe.start is not None and recipe.family.runs_program:
+        return model.model_copy(update={"frozen": earlier.frozen, **counts})
+    start = Start(sha256=model.sha256, values=model.values, rounds=position, steps=steps)
     if total != position and _continues_in_data(recipe, protocol):
-        return Start(sha256=model.sha256, values=model.values, rounds=total, schedule_rounds=position)
-    return Start(sha256=model.sha256, values=model.values, rounds=position)
+        return start.model_copy(update=counts)
+    return start
+
+
+def _for_protocol(start: Start, protocol: int, warn: Callable[[str], None], *, resume_schedule: bool) -> Start:
+    """Before `CHANGES_SINCE`, a job that counts its earlier rounds also resumes their schedule."""
+    if start.schedule_rounds is None or protocol >= CHANGES_SINCE:
+        return start
+    if not resume_schedule:
+        warn(
+            f"The network has protocol version {protocol}, so the job's rounds are numbered on, and its "
+            "schedule resumes. To start it again, run `lepton network upgrade` and continue the job again."
+        )
+    return start.model_copy(update={"schedule_rounds": None})
 
 
 def _continues_in_data(recipe: Recipe, protocol: int) -> bool:

@@ -121,7 +121,7 @@ class Batches(_Reader):
         *,
         rows_min: int = CATEGORY_ROWS_MIN,
         has_batch_norm: bool = False,
-        rounds_before: int = 0,
+        training_round: int = 1,
         limit: StepLimit | None = None,
     ) -> None:
         """A batch has at least `rows_min` rows, unless it comes from a program's own `DataLoader` or stream."""
@@ -132,7 +132,10 @@ class Batches(_Reader):
         self.epochs, self._steps = recipe.training.epochs or 1, None
         self._orders = batches_of(seed, self.rows, recipe.training.batch_rows, rows_min)
         if (steps := recipe.training.steps_per_round) is not None:
-            self._steps = range(rounds_before * steps, (rounds_before + 1) * steps)
+            first = (training_round - 1) * steps
+            if recipe.start is not None:
+                first += recipe.start.steps_before(steps)
+            self._steps = range(first, first + steps)
             self._orders = map(
                 partial(_batches_in, seed, self.rows, self._training.batch_rows, rows_min),
                 itertools.repeat(self._steps),
@@ -144,6 +147,9 @@ class Batches(_Reader):
         if isinstance(features, Examples) and features.loader is not None:
             rows = self._training.batch_rows and max(self._training.batch_rows, rows_min)
             batching = Batching(rows, avoids_single=has_batch_norm)
+            rounds_before = training_round - 1
+            if recipe.start is not None:
+                rounds_before += recipe.start.rounds_before + recipe.start.data_offset
             self._own = OwnEpochs(features, batching, rounds_before * (self._training.epochs or 0))
 
     def epoch(self, number: int) -> Iterator[tuple[Indices, Batch]]:

@@ -50,8 +50,10 @@ class Start(StrictModel):
     """Rounds completed in earlier jobs."""
     schedule_rounds: int | None = Field(default=None, ge=0, lt=2**31)
     """The rounds of the learning-rate schedule that are over. With 0, it starts again. Default: `rounds`."""
+    steps: int | None = Field(default=None, ge=0, lt=2**53)
+    """The batches to skip with `steps_per_round`, once that or `batch_rows` has changed. Default: those of `rounds`."""
 
-    added = ("frozen", "version", "rounds", "schedule_rounds")
+    added = ("frozen", "version", "rounds", "schedule_rounds", "steps")
 
     @property
     def rounds_before(self) -> int:
@@ -62,6 +64,12 @@ class Start(StrictModel):
     def data_offset(self) -> int:
         """The rounds by which the position in the data is ahead of a schedule that has started again."""
         return max(0, self.rounds - self.rounds_before)
+
+    def steps_before(self, steps_per_round: int) -> int:
+        """The position in the data at which the job starts."""
+        if self.steps is not None:
+            return self.steps
+        return (self.rounds_before + self.data_offset) * steps_per_round
 
 
 class Training(StrictModel):

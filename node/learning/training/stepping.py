@@ -16,11 +16,6 @@ def scheduled_round(recipe: Recipe, training_round: int) -> int:
     return training_round + (0 if recipe.start is None else recipe.start.rounds_before)
 
 
-def data_round(recipe: Recipe, training_round: int) -> int:
-    """Return the round number that gives the position in the data. It goes on when a schedule starts again."""
-    return scheduled_round(recipe, training_round) + (0 if recipe.start is None else recipe.start.data_offset)
-
-
 def learning_rate(recipe: Recipe, training_round: int) -> float:
     """Return this round's learning rate."""
     training = recipe.training

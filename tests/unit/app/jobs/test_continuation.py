@@ -7,7 +7,9 @@ import numpy as np
 import pytest
 import torch
 
+from node.app.authoring.files.job_proposal import JobProposal
 from node.app.folder.settings import Folder
+from node.app.jobs.changed_terms import changed
 from node.app.jobs.continuation import ContinuationError, continued, participants_after
 from node.base.ml.ports import LearnerError
 from node.learning.data.examples import read_rows
@@ -21,6 +23,7 @@ from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.local import train_rounds
 from node.learning.trees.boosting import sums_max
+from node.ledger.contracts.training import JobOptions
 from node.ledger.protocol import LATEST
 
 pytestmark = pytest.mark.tier("ci")
@@ -100,8 +103,11 @@ def test_a_model_with_another_recipe_is_not_continued(data):
         terms_after(model, 1, data, recipe=json.loads(approved) | {"label": "hiv"})
 
 
-def train_on(model, model_round, data, rounds, *, resume=True):
-    declared = JobSpec.parse(terms_after(model, model_round, data, resume=resume).recipe).recipe
+def train_on(model, model_round, data, rounds, *, resume=True, settings=None):
+    terms = terms_after(model, model_round, data, resume=resume)
+    if settings is not None:
+        terms = changed(JobProposal(terms, JobOptions()), settings, None, LATEST).terms
+    declared = JobSpec.parse(terms.recipe).recipe
     plan, parameters = prepare_from(declared, None, model)
     features, labels, _ = training_data(plan, read_rows(declared, data, labelled=True))
     *_, parameters = train_rounds(plan, parameters, features, labels, rounds)
@@ -170,6 +176,29 @@ def test_the_data_goes_on_when_the_schedule_starts_again(data, model):
 
     assert read_preprocessing(open_model(third)[0]).recipe.start.rounds_before == 0
     np.testing.assert_array_equal(values(third), values(train_baseline(encoded, [data], 5)))
+
+
+def stepped_recipe(steps, batch_rows=5):
+    stepped = json.loads(recipe({"kind": "logistic"}, decay=1))
+    stepped["training"] |= {"epochs": None, "steps_per_round": steps, "batch_rows": batch_rows}
+    return json.dumps(stepped).encode()
+
+
+def test_the_data_goes_on_when_the_rounds_get_another_length(data):
+    first = train_baseline(stepped_recipe(3), [data], 1)
+
+    second = train_on(first, 1, data, 2, resume=False, settings={"recipe.training.steps_per_round": 2})
+    third = train_on(second, 2, data, 1, resume=False)
+
+    np.testing.assert_allclose(values(third), values(train_baseline(stepped_recipe(9), [data], 1)), atol=1e-6)
+
+
+def test_the_data_goes_on_at_the_same_row_with_another_batch_size(data):
+    terms = terms_after(train_baseline(stepped_recipe(2, batch_rows=10), [data], 1), 1, data)
+
+    new = changed(JobProposal(terms, JobOptions()), {"recipe.training.batch_rows": 5}, None, LATEST)
+
+    assert JobSpec.parse(new.terms.recipe).recipe.start.steps_before(2) == 4
 
 
 def test_before_the_vote_a_built_in_model_with_steps_resumes_as_the_previous_release_does(data):

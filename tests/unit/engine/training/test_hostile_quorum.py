@@ -134,6 +134,7 @@ CHANGES = {
     "start.version": 2,
     "start.rounds": 7,
     "start.schedule_rounds": 3,
+    "start.steps": 5,
     "metric.name": "accuracy",
     "metric.direction": "maximize",
     "metric.range": [0, 1],
