@@ -4,6 +4,7 @@ import asyncio
 import json
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 
 import httpx2
@@ -17,7 +18,9 @@ from node.app.authoring.files.job_proposal import JobProposal
 from node.app.jobs.continuation import continued, continued_options
 from node.base.errors import ExplainedError
 from node.base.findings.acceptance import FindingError
+from node.base.ml.accounting import cost_of
 from node.cli.main import lepton
+from node.learning.spec.modelfile import open_forest, open_model
 from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
 from tests.members.test_figures import shown
@@ -26,6 +29,7 @@ from tests.members.test_person_budgets import ID, RECIPE, ROWS
 from tests.members.test_scripts import SETTINGS, WAIT_S, finished, outputs
 from tests.members.test_web import dashboard
 from tests.tools.sharing import PURPOSE, add_rows
+from tests.tools.tree_jobs import trained_locally, tree_job, tree_members
 
 pytestmark = [pytest.mark.tier("release"), pytest.mark.usefixtures("forked_programs")]
 
@@ -191,6 +195,57 @@ async def test_a_changed_continuation_cannot_evade_the_privacy_budget(tmp_path):
 
         assert once == 4
         assert 5.5 < twice == (await client.privacy.show())[0]["spent_epsilon"]
+
+
+PRIVATE_SCRIPT = """\
+import lepton, torch
+
+open(lepton.data_path()).close()
+rows = torch.utils.data.TensorDataset(torch.ones(200, 1))
+model = torch.nn.Linear(1, 1)
+optimizer = torch.optim.SGD(model.parameters(), 0.3)
+train = lepton.private(model, optimizer, rows, lambda model, batch: model(batch[0]).square().mean())
+for epoch in lepton.rounds(model, examples=len(rows)):
+    train()
+"""
+
+
+async def test_a_private_script_pays_for_a_continuation_with_new_code_and_another_epsilon(tmp_path):
+    (script := tmp_path / "train.py").write_text(PRIVATE_SCRIPT)
+    (data := tmp_path / "rows.txt").write_text("rows")
+    await asyncio.to_thread(draft_script, script, tmp_path / "job.toml", data, [], epsilon=4)
+
+    async with Cluster(1, network="memory", settings=SETTINGS) as cluster, cluster["m1"].connect(say=print) as client:
+        await add_rows(cluster, "m1/visits", ROWS, tmp_path)
+        await client.privacy.set_budget("visits", epsilon=8)
+
+        async def train(job):
+            await client.jobs.approve(job.id, data_set="visits")
+            await finished(cluster, job)
+            return job
+
+        first = await train(await client.jobs.propose(tmp_path / "job.toml"))
+        script.write_text(PRIVATE_SCRIPT.replace("0.3", "0.1"))
+        settings = {"privacy.epsilon": 2}
+        await train(await client.jobs.continue_from(first.id, rounds=2, script=script, data=data, settings=settings))
+        (budget,) = await client.privacy.show()
+
+    assert budget["spent"] == cost_of(4) + cost_of(2)
+
+
+async def test_a_tree_job_continues_with_deeper_trees_and_another_rate(tmp_path):
+    async with tree_members(tmp_path, 1) as network:
+        jobs = network.clients["m1"].jobs
+        first = await network.run(tree_job(rounds=2, held_out=False))
+        settings = {"recipe.model.max_depth": 3, "recipe.model.learning_rate": 0.05}
+        outcome = await jobs.continue_from(first["id"], rounds=1, settings=settings)
+        await network.approve(outcome.id)
+        second = await network.ended(outcome.id)
+        start, model = (Path(job["model_path"]).read_bytes() for job in (first, second))  # noqa: ASYNC240
+
+        assert (second["recipe"]["model"]["max_depth"], second["recipe"]["model"]["learning_rate"]) == (3, 0.05)
+        assert open_model(model)[1] == trained_locally(model, list(network.files.values()), start)
+        assert open_forest(model)[1].rounds == 3
 
 
 PROGRAM = """\

@@ -47,5 +47,16 @@ class Changes:
         named = dict(settings if isinstance(settings, Mapping) else map(parse_setting, settings))
         if arguments and ARGUMENTS in named:
             raise InvalidArgument(f"give the script's arguments either after `--` or as {ARGUMENTS}")
-        script_path, program_path, data_path = (None if one is None else Path(one) for one in (script, program, data))
-        return Changes(named, tuple(arguments), script_path, program_path, data_path, (*map(Path, files),), environment)
+        return Changes(
+            settings=named,
+            arguments=tuple(arguments),
+            script=_optional_path(script),
+            program=_optional_path(program),
+            data=_optional_path(data),
+            files=tuple(map(Path, files)),
+            environment=environment,
+        )
+
+
+def _optional_path(path: Path | str | None) -> Path | None:
+    return None if path is None else Path(path)

@@ -4,7 +4,6 @@ A server never runs a program for its remote client, which could choose argument
 """
 
 import shlex
-from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -45,41 +44,39 @@ class ProgramChange:
 
     def apply(self, proposal: JobProposal, protocol: int) -> JobProposal:
         """Return the changed proposal. Raises `ExplainedError`, `OSError`."""
-        changes, folder = self.changes, Folder(self.session.folder)
         before = JobSpec.parse(proposal.terms.recipe).recipe
         assert isinstance(before.model, Program)
-        settings = dict(changes.settings)
-        if changes.arguments:
-            settings[ARGUMENTS] = changed_code.new_arguments(before.model, changes.arguments, changes.data)
-        if changes.script is None and changes.program is None:
-            new = changed(proposal, settings, None, protocol)
-            shared: Mapping[str, Path] = {}
+        settings = dict(self.changes.settings)
+        if self.changes.arguments:
+            settings[ARGUMENTS] = changed_code.new_arguments(before.model, self.changes.arguments, self.changes.data)
+        if self.changes.program is not None:
+            code = changed_code.read_new_program(before.model, self.changes.program)
+        elif self.changes.script is not None:
+            code = self._draft(before, settings)
         else:
-            code = self._new_code(before, settings)
-            new = changed(proposal, settings, code.model, protocol)
-            shared = code.shared
+            code = None
+        new = changed(proposal, settings, None if code is None else code.model, protocol)
         after = JobSpec.parse(new.terms.recipe).recipe
         assert isinstance(after.model, Program)
-        if changes.script is not None:
-            changed_code.require_same_layout(changed_code.source_in(self.model), after.model.source)
-        if changes.script is not None or changes.program is not None:
-            changed_code.allow_own(after, folder)
         continue_from(after, self.model)
+        if self.changes.script is not None:
+            changed_code.require_same_layout(changed_code.source_in(self.model), after.model.source)
+        if code is not None:
+            changed_code.allow_own(after, self._folder)
         self._try(before, after)
-        if changes.script is not None or changes.program is not None:
-            stage(folder, after.model, None, shared)
-        notes = [*proposal.notes, *new.notes]
-        words = after.model.config.get("arguments")
-        if isinstance(words, tuple) and words != before.model.config.get("arguments"):
-            notes.append(f"The script's arguments are now: {shlex.join(map(str, words)) or 'none'}")
-        return replace(new, terms=for_ledger(new.terms, None), notes=tuple(notes))
+        if code is not None:
+            stage(self._folder, after.model, None, code.shared)
+        notes = (*proposal.notes, *new.notes, *_argument_notes(before.model, after.model))
+        return replace(new, terms=for_ledger(new.terms, None), notes=notes)
 
-    def _new_code(self, before: Recipe, settings: dict[str, Any]) -> changed_code.NewCode:
-        """Read the program, or draft the script. That takes the arguments out of `settings`."""
+    @property
+    def _folder(self) -> Folder:
+        return Folder(self.session.folder)
+
+    def _draft(self, before: Recipe, settings: dict[str, Any]) -> changed_code.NewCode:
+        """Draft the new script. That takes the arguments out of `settings`."""
         changes = self.changes
         assert isinstance(before.model, Program)
-        if changes.program is not None:
-            return changed_code.read_new_program(before.model, changes.program)
         assert changes.script is not None
         assert changes.data is not None
         arguments = settings.pop(ARGUMENTS, before.model.config.get("arguments")) or ()
@@ -89,7 +86,7 @@ class ProgramChange:
         code = changed_code.draft_new_script(
             before,
             self.job,
-            Folder(self.session.folder),
+            self._folder,
             self.scratch,
             script=changes.script,
             data=changes.data,
@@ -107,13 +104,20 @@ class ProgramChange:
 
     def _try(self, before: Recipe, after: Recipe) -> None:
         """Run the changed program, unless its draft has just done that."""
-        changes, folder = self.changes, Folder(self.session.folder)
+        changes = self.changes
         is_same = after.model == before.model and (after.privacy is None) == (before.privacy is None)
         if is_same or changes.script is not None:
             return
         if ACTOR.get() is not None or (after.family.is_resident and changes.data is None):
             self.session.report(_UNTRIED)
         elif changes.data is not None:
-            changed_code.try_script(after, folder, changes.data, changes.environment)
+            changed_code.try_script(after, self._folder, changes.data, changes.environment)
         else:
-            changed_code.try_program(after, self.model, folder, changes.environment)
+            changed_code.try_program(after, self.model, self._folder, changes.environment)
+
+
+def _argument_notes(before: Program, after: Program) -> list[str]:
+    words = after.config.get("arguments")
+    if not isinstance(words, tuple) or words == before.config.get("arguments"):
+        return []
+    return [f"The script's arguments are now: {shlex.join(map(str, words)) or 'none'}"]

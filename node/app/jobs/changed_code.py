@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from node.app.authoring.drafts.changed_arguments import merged_arguments
 from node.app.authoring.drafts.script import draft_script
@@ -25,17 +25,12 @@ from node.learning.script.sketches import changed_frozen
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.fields import Shapes
 from node.learning.spec.job import JobSpec
-from node.learning.spec.misfit import require_fit
+from node.learning.spec.misfit import MISFIT_ADVICE, require_fit
 from node.learning.spec.modelfile import open_model, open_start, start_of
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.worker import one_shot
-
-_FROZEN_DIFFER: Final = (
-    "The model no longer fits: its frozen tensors differ from those with which the starting model was trained{which}. "
-    "Undo that change, or propose a new job."
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +55,9 @@ def read_new_program(program: Program, path: Path) -> NewCode:
     """The earlier job's settings and extra files, with the code in this file or folder. Raises `ExplainedError`."""
     if not path.exists():
         raise ContinuationError(f"{path} does not exist; give --program a Python file or a folder of modules")
-    file, recipe = path.absolute().with_name("--program"), {"model": {"file": path.absolute().name}}
+    # Messages name the job file, whose folder also locates the program.
+    file = path.absolute().with_name("--program")
+    recipe = {"model": {"file": path.absolute().name}}
     require_shareable(file, recipe)
     read = with_program(file, recipe)["model"]
     kept = {name: value for name, value in program.model_dump().items() if name not in ("source", "sha256")}
@@ -89,18 +86,13 @@ def draft_new_script(
     inherited = {
         name: digest for name, digest in program.files.items() if name != initial and _top(name) not in replaced
     }
-    store = extra_files_of(folder, read_settings(folder.root)).for_job(bytes.fromhex(job))
-    for name, path in store.find_all(inherited).items():
-        (link := scratch / "inherited" / name).parent.mkdir(parents=True, exist_ok=True)
-        link.symlink_to(path)
-    tops = [scratch / "inherited" / top for top in dict.fromkeys(map(_top, inherited))]
     file = scratch / "continued.toml"
     draft = draft_script(
         script,
         file,
         data,
         arguments,
-        files=[*tops, *files],
+        files=[*_link_files(job, folder, inherited, scratch / "inherited"), *files],
         environment=command_environment(folder.root, environment, program.digest),
         # Only whether there is one matters, because the draft's terms are not used.
         epsilon=1.0 if is_private else None,
@@ -110,27 +102,19 @@ def draft_new_script(
     drafted = read_job_file(file)["recipe"]
     require_shareable(file, drafted)
     model = with_program(file, drafted)["model"]
-    # The starting model replaces the initial one, so members need not download another.
     new_initial = model["config"][INITIAL_ARRAYS]
     added = {name: digest for name, digest in model["files"].items() if name != new_initial and name not in inherited}
-    digests = {initial: program.files[initial], **inherited, **added}
-    sizes = {name: size for name, size in program.shared.items() if name == initial or name in inherited}
-    sizes |= {name: model["shared"][name] for name in added}
-    model |= {"files": digests, "shared": sizes, "config": model["config"] | {INITIAL_ARRAYS: initial}}
-    model["site_arguments"] = program.model_dump().get("site_arguments", {})
     shared = {digest: scratch / name for name, digest in added.items()}
+    model = _with_earlier_files(model, program, inherited, added)
     return NewCode(model, shared, evaluates=bool(drafted["held_out"]))
 
 
 def require_same_layout(old_source: str, new_source: str) -> None:
     """Raise `LearnerError` unless both drafts of a script average and freeze the same tensors."""
-    old, new = Layout.in_source(old_source), Layout.in_source(new_source)
-    require_fit(_shapes(old), _shapes(new))
+    require_fit(_shapes(old_source), _shapes(new_source))
     names = changed_frozen(old_source, new_source)
-    if names is None:
-        raise ContinuationError(_FROZEN_DIFFER.format(which=""))
-    if names:
-        raise ContinuationError(_FROZEN_DIFFER.format(which=f": {format_names(names)}"))
+    if names is None or names:
+        raise _frozen_differ(names or ())
 
 
 def try_script(recipe: Recipe, folder: Folder, data: Path, environment: Path | str) -> None:
@@ -148,7 +132,7 @@ def try_program(recipe: Recipe, model: Buffer, folder: Folder, environment: Path
     shapes, _ = open_start(memoryview(built), start_of(built))
     require_fit(read_preprocessing(open_model(model)[0]).tensors, shapes)
     if start_of(built).frozen != recipe.start.frozen:
-        raise ContinuationError(_FROZEN_DIFFER.format(which=""))
+        raise _frozen_differ(())
 
 
 def allow_own(recipe: Recipe, folder: Folder) -> None:
@@ -165,10 +149,43 @@ def source_in(model: Buffer) -> str:
     return program.source
 
 
+def _link_files(job: str, folder: Folder, digests: Mapping[str, str], target: Path) -> list[Path]:
+    """Link to a job's extra files from `target`. Return the files and folders at its top."""
+    store = extra_files_of(folder, read_settings(folder.root)).for_job(bytes.fromhex(job))
+    for name, path in store.find_all(digests).items():
+        link = target / name
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.symlink_to(path)
+    return [target / top for top in dict.fromkeys(map(_top, digests))]
+
+
+def _with_earlier_files(
+    model: Mapping[str, Any], program: Program, inherited: Mapping[str, str], added: Mapping[str, str]
+) -> dict[str, Any]:
+    """The drafted `model` with the initial model of `program`, so that members need not download another."""
+    initial = str(program.config[INITIAL_ARRAYS])
+    sizes = {name: size for name, size in program.shared.items() if name == initial or name in inherited}
+    return {
+        **model,
+        "files": {initial: program.files[initial], **inherited, **added},
+        "shared": sizes | {name: model["shared"][name] for name in added},
+        "config": model["config"] | {INITIAL_ARRAYS: initial},
+        "site_arguments": program.model_dump().get("site_arguments", {}),
+    }
+
+
+def _frozen_differ(names: Sequence[str]) -> ContinuationError:
+    problem = "The model no longer fits: its frozen tensors differ from those with which the starting model was trained"
+    if names:
+        problem += f": {format_names(names)}"
+    return ContinuationError(f"{problem}. {MISFIT_ADVICE}")
+
+
 def _top(name: str) -> str:
     return name.partition("/")[0]
 
 
-def _shapes(layout: Layout) -> Shapes:
+def _shapes(source: str) -> Shapes:
+    layout = Layout.in_source(source)
     types = layout.parameters | layout.buffers
     return tuple((name, tuple(json.loads(text[text.index("[") :]))) for name, text in types.items())

@@ -11,6 +11,7 @@ from node.app.authoring.files.jobfile import DEADLINE_MS
 from node.cli.basics import Accept, CommandError, Json, MemberFolder, WithDerived, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt
+from node.cli.jobs import continue_options
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
 from node.cli.jobs.group import JobId
 from node.cli.jobs.protections import print_averaging, print_protections, protections_line, suggest_job_data
@@ -113,40 +114,17 @@ def propose(
 def continue_job(
     context: typer.Context,
     job: JobId,
-    arguments: Annotated[
-        list[str] | None,
-        typer.Argument(help="Options for the script, after `--`. Its other arguments stay.", show_default=False),
-    ] = None,
-    rounds: Annotated[
-        int | None,
-        typer.Option(min=1, max=ROUNDS_MAX, help="Number of additional rounds. Default: as many as the old job had."),
-    ] = None,
-    participant: Annotated[
-        list[str] | None, typer.Option(help="A member to add, which receives the old job's model. May be repeated.")
-    ] = None,
-    without: Annotated[list[str] | None, typer.Option(help="A participant to leave out. May be repeated.")] = None,
-    settings: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--set",
-            metavar="FIELD=VALUE",
-            help="Replace a field of the job file, such as recipe.training.learning_rate=0.01. May be repeated.",
-        ),
-    ] = None,
-    script: Annotated[Path | None, typer.Option(help="A new version of the training script. Needs --data.")] = None,
-    program: Annotated[Path | None, typer.Option(help="A new version of a custom program: a file or folder.")] = None,
-    data: Annotated[
-        Path | None, typer.Option(help="Your data, with which a changed script runs here up to its loop.")
-    ] = None,
-    file: Annotated[
-        list[Path] | None,
-        typer.Option(help="With --script: a further or changed file to send to all participants. May be repeated."),
-    ] = None,
+    arguments: continue_options.ScriptOptions = None,
+    rounds: continue_options.MoreRounds = None,
+    participant: continue_options.Added = None,
+    without: continue_options.Removed = None,
+    settings: continue_options.Settings = None,
+    script: continue_options.NewScript = None,
+    program: continue_options.NewProgram = None,
+    data: continue_options.TrialData = None,
+    file: continue_options.NewFiles = None,
     environment: EnvironmentOption = "",
-    resume_schedule: Annotated[
-        bool,
-        typer.Option("--resume-schedule", help="Go on with the learning-rate schedule instead of starting it again."),
-    ] = False,
+    resume_schedule: continue_options.ResumeSchedule = False,
     accept: Accept = None,
     json: Json = False,
 ) -> None:

@@ -8,6 +8,7 @@ from pydantic import TypeAdapter
 
 from node.base.sandbox.bundle import BundleError, files_in
 from node.learning.script.environment import ScriptError
+from node.learning.spec.misfit import MISFIT_ADVICE
 
 SCRIPT_FOLDER: Final = "training-script"
 """The script's place in the program's folder. It is no module name, so the worker never imports it."""
@@ -93,7 +94,7 @@ class Layout:
                 f"The script's model differs from the drafted one: `{names[0]}` is {here} here, but {there} in the "
                 "job. If its rows are this member's own, such as its customers, keep the layer at each member with "
                 "`exclude`. Fix its size in the script only if all members share the rows, as with a vocabulary. Then "
-                "draft the job again."
+                f"draft the job again. {MISFIT_ADVICE}"
             )
 
     def _shapes(self) -> dict[str, str]:

@@ -1,10 +1,16 @@
 """Names the tensor by which a continued job's model differs from the model that it starts from."""
 
+from typing import Final
+
 from node.base.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.base.ml.ports import LearnerError
 from node.learning.spec.fields import Shapes
 
-_NAME_CHARACTERS_MAX = 200
+MISFIT_ADVICE: Final = (
+    "A continued job cannot change which tensors are trained, or their shapes. Undo that change, or propose a new job, "
+    "whose script or program can load the weights from `lepton model export`."
+)
+_NAME_CHARACTERS_MAX: Final = 200
 
 
 def first_misfit(starting: Shapes, built: Shapes) -> str:
@@ -20,7 +26,7 @@ def first_misfit(starting: Shapes, built: Shapes) -> str:
 def require_fit(starting: Shapes, built: Shapes) -> None:
     """Raise `LearnerError` unless a model with the tensors `built` can continue from one with `starting`."""
     if misfit := first_misfit(starting, built):
-        raise LearnerError(f"The model no longer fits: {misfit}. Undo that change, or propose a new job.")
+        raise LearnerError(f"The model no longer fits: {misfit}. {MISFIT_ADVICE}")
 
 
 def _described(shape: tuple[int, ...] | None) -> str:

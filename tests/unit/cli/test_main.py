@@ -57,6 +57,7 @@ def test_a_command_loads_no_other_command():
         "jobs.boosting",
         "jobs.changes",
         "jobs.check",
+        "jobs.continue_options",
         "jobs.draft",
         "jobs.draft_options",
         "jobs.evaluate",

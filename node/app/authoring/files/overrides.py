@@ -26,14 +26,19 @@ def apply_settings(document: dict[str, Any], settings: Mapping[str, Any]) -> Non
     for name, value in settings.items():
         *tables, key = words = name.split(".")
         if words[0] not in JobFile.model_fields:
-            advice = advice_for_unknown(words[0], document["recipe"], JobFile.model_fields)
-            advice = "it belongs in [aggregation]" if words[0] in AggregationTable.model_fields else advice
-            raise JobFileError(f"a job file has no setting `{words[0]}`; {advice}")
+            raise JobFileError(f"a job file has no setting `{words[0]}`; {_advice(words[0], document)}")
         table = document
         for word in tables:
             if not isinstance(table := table.setdefault(word, {}), dict):
                 raise JobFileError(f"cannot set {name}, because `{word}` is not a table")
+        # `batch_rows` is required, and None stands for all rows.
         if value is None and key != "batch_rows":
             table.pop(key, None)
         else:
             table[key] = value
+
+
+def _advice(name: str, document: Mapping[str, Any]) -> str:
+    if name in AggregationTable.model_fields:
+        return "it belongs in [aggregation]"
+    return advice_for_unknown(name, document["recipe"], JobFile.model_fields)
