@@ -18,23 +18,58 @@ LOADERS_MAX: Final = 64
 _END: Final = object()
 
 
-class _Cursor:
+class _Reader:
     """A position in a loader's endless sequence of epochs."""
 
-    def __init__(self, loader: Iterable[Any], steps: int) -> None:
-        self.owner: object = None
-        """The loader, if it cannot be weakly referenced. Otherwise another object could get its id."""
-        self._epoch, self._to_skip, self._read = 0, _progress.rounds_before * steps, 0
-        self._steps, self._last_round, self._unread = steps, _progress.rounds_begun - 1, 0
+    def __init__(self, loader: Iterable[Any], position: int) -> None:
+        self._epoch = 0
+        self._to_skip = position
+        self._read = 0
         self._iterator: Iterator[Any] | None = None
         if length := _exact_length(loader):
-            self._epoch, self._to_skip = divmod(self._to_skip, length)
-        elif length is None and _progress.rounds_begun > 1:
+            self._epoch, self._to_skip = divmod(position, length)
+
+    def next(self, loader: Iterable[Any]) -> Any:
+        while True:
+            if self._iterator is None:
+                _set_epoch(loader, self._epoch)
+                self._iterator = iter(loader)
+                self._read = 0
+            if (batch := next(self._iterator, _END)) is _END:
+                self._end_epoch()
+                continue
+            self._read += 1
+            if not self._to_skip:
+                return batch
+            self._to_skip -= 1
+
+    def _end_epoch(self) -> None:
+        if not self._read:
+            raise ScriptError(
+                f"The training loader has no batches in epoch {self._epoch}. Pass one that can be iterated again, "
+                "such as a DataLoader, or an endless generator. With drop_last=True, it needs at least one full batch."
+            )
+        skipped, self._to_skip = divmod(self._to_skip, self._read)
+        self._epoch += 1 + skipped
+        self._iterator = None
+
+
+class _Cursor:
+    """A loader's reader, which must be used in the same way in every round."""
+
+    def __init__(self, loader: Iterable[Any], steps: int) -> None:
+        if _exact_length(loader) is None and _progress.rounds_begun > 1:
             raise ScriptError(
                 f"lepton.batches got a new {type(loader).__name__} in round {_progress.rounds_before + 1}, and cannot "
                 "know whether it continues the data or starts again. Create it once, before the loop, and use it in "
                 "every round. Put enumerate or tqdm around lepton.batches, not inside it."
             )
+        self.owner: object = None
+        """The loader, if it cannot be weakly referenced. Otherwise another object could get its id."""
+        self._reader = _Reader(loader, _progress.rounds_before * steps)
+        self._steps = steps
+        self._last_round = _progress.rounds_begun - 1
+        self._unread = 0
 
     def begin(self, steps: int) -> None:
         """Check that the round's number determines the position, because a restart knows nothing else."""
@@ -48,35 +83,16 @@ class _Cursor:
         if unread := self._unread + (_progress.rounds_begun - 1 - self._last_round) * steps:
             note = f"lepton: this round continues with {unread} batches that were left unread; a restart would not"
             print(note, file=sys.stderr, flush=True)
-        self._last_round, self._unread = _progress.rounds_begun, steps
+        self._last_round = _progress.rounds_begun
+        self._unread = steps
 
     def next(self, loader: Iterable[Any]) -> Any:
         self._unread -= 1
-        while True:
-            if self._iterator is None:
-                _set_epoch(loader, self._epoch)
-                self._iterator, self._read = iter(loader), 0
-            if (batch := next(self._iterator, _END)) is _END:
-                self._end_epoch()
-                continue
-            self._read += 1
-            if not self._to_skip:
-                return batch
-            self._to_skip -= 1
+        return self._reader.next(loader)
 
     def forget_unread(self) -> None:
         """The time limit has ended the round. The next one continues from here, so that no data is left out."""
         self._unread = 0
-
-    def _end_epoch(self) -> None:
-        if not self._read:
-            raise ScriptError(
-                f"The loader given to lepton.batches has no batches in epoch {self._epoch}. Pass one that can be "
-                "iterated again, such as a DataLoader, or an endless generator. With drop_last=True, it needs at "
-                "least one full batch."
-            )
-        skipped, self._to_skip = divmod(self._to_skip, self._read)
-        self._epoch, self._iterator = self._epoch + 1 + skipped, None
 
 
 @dataclass(slots=True)
@@ -144,11 +160,25 @@ def checked_steps(steps_per_round: Any) -> int:
     raise ScriptError(f"`steps_per_round` must be a positive integer, not {steps_per_round!r:.80}.")
 
 
+def batches_from[T](loader: Iterable[T], position: int) -> Iterator[T]:
+    """Yield the loader's epochs without end, except for the first `position` batches."""
+    reader = _Reader(loader, position)
+    while True:
+        yield reader.next(loader)
+
+
+def earlier_rounds() -> int:
+    """The rounds before the one in progress, including those of the jobs that this one continues."""
+    return _progress.rounds_before
+
+
 def begin_round(number: int, *, is_first: bool) -> None:
     """Note the round, from 1 in the model's first job. Batches that were read before the loop don't count."""
     if is_first:
         _progress.cursors.clear()
-    _progress.rounds_before, _progress.rounds_begun = number - 1, 1 if is_first else _progress.rounds_begun + 1
+        _progress.rounds_begun = 0
+    _progress.rounds_before = number - 1
+    _progress.rounds_begun += 1
 
 
 def end_rounds() -> None:

@@ -2,7 +2,7 @@
 
 import math
 import sys
-from collections.abc import Sequence, Sized
+from collections.abc import Iterator, Sequence, Sized
 from functools import partial
 from typing import Any, Final
 
@@ -10,7 +10,7 @@ import transformers
 from torch.nn.parallel import DistributedDataParallel
 from torch.utils.data import DistributedSampler
 
-from node.learning.script.batching import checked_steps
+from node.learning.script.batching import batches_from, checked_steps, earlier_rounds
 from node.learning.script.ending import EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.kept import Keep
@@ -73,6 +73,8 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         self._seek_index: int | None = None
         self._origin: ScheduleSnapshot | None = None
         self._stepper: RoundStepper | None = None
+        self._batches: Iterator[Any] | None = None
+        """Replaces the trainer's own batches if rounds of `steps_per_round` don't start at the data's beginning."""
         if in_job():
             require_supported("TrainerCallback", "transformers", transformers.__version__)
             # No callback event comes early enough to plan the run, and none sees the loss.
@@ -110,6 +112,7 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         )
         self._stepper = RoundStepper(generator, is_resumed=state.global_step > 0)
         self._advance(self._stepper, control)
+        self._seek_data(trainer.callback_handler.train_dataloader)
 
     def on_step_begin(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
         # Seeking waits until now, so that the previous round's logs and checkpoint have their own step.
@@ -167,6 +170,23 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         state.global_step = step
         note(f"The trainer continues at step {step} of {state.max_steps}.")
 
+    def _seek_data(self, loader: Any) -> None:
+        """Go on in the data after a restart or an earlier job. The trainer's fixed seed would repeat its batches."""
+        if self._is_by_epoch:
+            if (set_epoch := getattr(loader, "set_epoch", None)) is not None:
+                loader.set_epoch = lambda _epoch: set_epoch(earlier_rounds())
+            return
+        steps = earlier_rounds() * self._round_steps
+        if not steps:
+            return
+        step_batches = self._trainer.args.gradient_accumulation_steps
+        position = steps * step_batches
+        if transformers.trainer_utils.has_length(loader):
+            # An epoch's last step may have fewer batches.
+            epochs, rest = divmod(steps, self._epoch_steps)
+            position = epochs * len(loader) + rest * step_batches
+        self._batches = batches_from(loader, position)
+
     def _evaluate(self) -> dict[str, float]:
         trainer = self._trainer
         callbacks, history = trainer.callback_handler.callbacks, trainer.state.log_history
@@ -212,12 +232,12 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         self._origin = _snapshot(self._trainer.lr_scheduler)
         return result
 
-    def _get_batch_samples(self, original: Any, *arguments: Any, **keywords: Any) -> Any:
+    def _get_batch_samples(self, original: Any, epoch_iterator: Any, *arguments: Any, **keywords: Any) -> Any:
         """The batches of an optimizer step, and the number of tokens by which the model divides its loss."""
         if self._stepper is not None and self._stepper.is_finished:
             # Protect the final model if the job is over at the start: the trainer stops only after a step.
             return [], None
-        batches, tokens = original(*arguments, **keywords)
+        batches, tokens = original(self._batches or epoch_iterator, *arguments, **keywords)
         if self._averages_tokens and tokens is not None:
             # The trainer would divide by the ranks' total, and multiply the loss by their number. That inflates the
             # loss and gradients of a model that ignores this count, such as a BERT classifier. The mean suits both.

@@ -207,6 +207,40 @@ def test_a_stream_trains_with_steps_and_a_count(start_job):
     assert not worker.facts["evaluates"]
 
 
+class Reader(transformers.Trainer):
+    """Has the default order of examples, and records the tokens that it trains on."""
+
+    def __init__(self, *arguments, **keywords):
+        super().__init__(*arguments, **keywords)
+        self.read = []
+
+    def training_step(self, model, inputs, *rest):
+        self.read.append(inputs["input_ids"].tolist())
+        return super().training_step(model, inputs, *rest)
+
+
+@pytest.mark.parametrize(
+    ("rows", "steps", "numbers", "earlier_rounds"),
+    [
+        (TRAIN[:16], 3, [2, 3], 0),
+        in_release(TRAIN[:16], 3, [1, 2], 1),
+        in_release(TRAIN[:16], None, [2, 3], 0),
+        in_release(TRAIN[:16], None, [1, 2], 1),
+        in_release(Stream(), 3, [2, 3], 0),
+    ],
+)
+def test_the_data_goes_on_after_a_restart_or_a_continuation(rows, steps, numbers, earlier_rounds, start_job):
+    round_steps = steps or 2
+    options = {"train": rows, "validation": None, "max_steps": 3 * round_steps}
+    original = train(new_trainer(Reader, **options))
+    start_job(original.recorder.every(round_steps), numbers).data_offset = earlier_rounds
+
+    trainer = train(federated(new_trainer(Reader, **options), steps_per_round=steps, examples=16))
+
+    first_round_batches = len(original.read) // 3
+    assert trainer.read == original.read[first_round_batches:]
+
+
 def test_outside_a_job_the_callback_does_nothing(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
 

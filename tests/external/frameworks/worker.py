@@ -28,14 +28,14 @@ class ScriptedWorker:
     def __init__(self, states, numbers, time_limit=None):
         self.states, self.numbers = states, numbers
         self.time_limit = time_limit
+        self.data_offset = 0
         self.facts, self.updates, self.losses, self.metrics = None, [], [], []
 
     def requests(self):
         for number in self.numbers:
             yield self._request("evaluate", number - 1)
-            yield self._request(
-                "train", number - 1, round=number, first_round=1, is_alone=True, time_limit=self.time_limit
-            )
+            terms = {"time_limit": self.time_limit, "data_offset": self.data_offset}
+            yield self._request("train", number - 1, round=number, first_round=1, is_alone=True, **terms)
         yield self._request("finish", len(self.states) - 1)
 
     def receive(self, reply, parts=()):
