@@ -81,18 +81,16 @@ def _list_results(context: typer.Context, *, json: bool) -> None:
     if json:
         print_json([{**job, **_added_fields(version)} for job, version in results])
         return
-    rows = [
-        (
-            job["id"][:16],
-            job["name"],
-            job["state"],
-            _round_of(job, job["model_round"]),
-            *(("", "", "", "") if version is None else (*_scores_and_date(version), _parent(version))),
-        )
-        for job, version in results
-    ]
+    rows = [_result_row(job, version) for job, version in results]
     print_table("models", ["job", "name", "state", "round", "score", "your rows", _DATE, "parent"], rows)
     print_truncation_hint(jobs, f"{suggest('model list')} JOB")
+
+
+def _result_row(job: JobSummary, version: ModelVersion | None) -> tuple[str, ...]:
+    cells = (job["id"][:16], job["name"], job["state"], _round_of(job, job["model_round"]))
+    if version is None:
+        return (*cells, "", "", "", "")
+    return (*cells, *_scores_and_date(version), _parent(version))
 
 
 def _added_fields(version: ModelVersion | None) -> dict[str, Any]:
@@ -103,7 +101,7 @@ def _added_fields(version: ModelVersion | None) -> dict[str, Any]:
 
 
 def _scores_and_date(version: ModelVersion) -> tuple[str, str, str]:
-    overall, own, date = "", "", ""
+    overall = own = date = ""
     if (score := shown_score(version, version["metric"])) is not None:
         overall = f"{metric_title(score['metric'])} {format_metric(score['value'])} ({kind_text(score)})"
     if version["here"] is not None and version["here"]["headline"] is not None:
