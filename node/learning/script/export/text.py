@@ -4,21 +4,26 @@ The data may be in any format, so this looks for what the job's own files, which
 
 - a token of a vocabulary, or the name of a label;
 - a phrase, because the settings that libraries add are single words;
-- a long list, or a dict with an entry for each of many ids.
+- a long list, or a dict with an entry for each of many ids;
+- in a configuration, a number with many digits, such as a mean, because people type short ones.
 """
 
 import json
+import math
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import islice, pairwise
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
 FILE_BYTES_MAX: Final = 64 << 20
 LIST_ITEMS_MAX: Final = 20
 SEARCHES_MAX: Final = 2_000
-"""Each reads all of the job's text. A vocabulary from SentencePiece would need one for every token."""
+"""Each reads all of the job's text. What would need more counts as foreign."""
+TYPED_DIGITS_MAX: Final = 6
+_SENTENCEPIECE_TOKEN: Final = re.compile(rb"(?s)\n.\n(.)(?=(.{1,64}))")
+"""A piece in the protobuf of SentencePiece: its length, and what follows."""
 _VOCABULARY_KEYS: Final = ("vocab", "content", "id2label")
 _LIBRARY_TABLES: Final = ("weight_map", "added_tokens_decoder")
 """Transformers gives these an entry for each tensor or token."""
@@ -37,27 +42,40 @@ class PublicText:
         self._strings: set[str] = set()
         for content in self._contents:
             self._strings.update(map(str, _leaves(_parsed(content))))
+            self._strings.update(_sentencepiece_tokens(content))
 
     def foreign_sample_in(self, file: Path) -> str:
         """Like `foreign_sample`, for a JSON or text file. Any other must be a copy of one of the job's."""
         if file.stat().st_size > FILE_BYTES_MAX:
             return f"more than {FILE_BYTES_MAX >> 20} MiB"
         content = file.read_bytes()
-        if content in self._contents:
+        # Transformers moves a chat template out of the tokenizer's configuration.
+        if content in self._contents or content.decode(errors="replace") in self._strings:
             return ""
         if file.suffix == ".model":
             return "a vocabulary"
         if file.name == "merges.txt":
             return self.foreign_sample(content.decode(errors="replace").split())
-        return self.foreign_sample(_parsed(content), is_vocabulary=any(map(file.match, _VOCABULARY_FILES)))
+        value = _parsed(content)
+        is_vocabulary = any(map(file.match, _VOCABULARY_FILES))
+        sample = self.foreign_sample(value, is_vocabulary=is_vocabulary)
+        # A tokenizer's file has a score for each token.
+        if not sample and file.match("*config*.json"):
+            sample = self._computed_number(value)
+        return sample
 
     def foreign_sample(self, value: Any, *, is_vocabulary: bool = False) -> str:
         """The first suspicious string in nested containers. Empty if there is none."""
-        for text in islice(self._suspects(value, is_vocabulary), SEARCHES_MAX):
+        for searches, text in enumerate(self._suspects(value, is_vocabulary)):
             encoded = text.encode(errors="replace")
-            if not any(encoded in content for content in self._contents):
+            if searches == SEARCHES_MAX or not any(encoded in content for content in self._contents):
                 return text
         return ""
+
+    def _computed_number(self, value: Any) -> str:
+        numbers = [str(leaf) for leaf in _leaves(value) if isinstance(leaf, float) and _is_computed(leaf)]
+        # Like tokens, they count even as single words.
+        return self.foreign_sample(numbers, is_vocabulary=True)
 
     def _suspects(self, value: Any, is_vocabulary: bool, *, is_library_table: bool = False) -> Iterator[str]:
         if isinstance(value, dict):
@@ -117,6 +135,20 @@ class PublicText:
 
     def _is_new(self, text: str) -> bool:
         return text not in self._strings and not _GENERATED.fullmatch(text)
+
+
+def _is_computed(number: float) -> bool:
+    """Whether it has many digits. A reciprocal, such as an image processor's 1/255, counts as typed."""
+    if not math.isfinite(number) or number.is_integer():
+        return False
+    is_short = float(f"{number:.{TYPED_DIGITS_MAX}g}") == number
+    return not is_short and not (1 / number).is_integer()
+
+
+def _sentencepiece_tokens(content: bytes) -> Iterator[str]:
+    if content.startswith(b"\n"):
+        for length, rest in _SENTENCEPIECE_TOKEN.findall(content):
+            yield rest[: ord(length)].decode(errors="replace")
 
 
 def _parsed(content: bytes) -> Any:

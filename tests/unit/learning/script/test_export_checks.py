@@ -11,11 +11,17 @@ from torch import nn
 
 from node.api.training.script_exports import _is_model_file
 from node.learning.script.export.saving import describe_result
-from node.learning.script.export.text import PublicText
+from node.learning.script.export.text import SEARCHES_MAX, PublicText
 from node.learning.script.export.weights import Content, Result, content_of
 from node.learning.script.tensors import ModelTensors
 
-BASE = {"summary": "a public model", "suppress_tokens": list(range(100, 130))}
+TEMPLATE = '{% if role == "user" %}\nThe "user" says: {{ text }}'
+BASE = {
+    "summary": "a public model",
+    "image_mean": [0.48145466],
+    "chat_template": TEMPLATE,
+    "suppress_tokens": list(range(100, 130)),
+}
 PUBLIC = PublicText([b'LABELS = ["see a doctor"]', b"[PAD]\ncough\nfever", json.dumps(BASE).encode()])
 
 
@@ -133,6 +139,9 @@ def test_metadata_of_safetensors_is_checked(note, expected, model, tmp_path):
         ("config.json", {"risks": {f"MRN-{n}": 0.5 for n in range(30)}}, "MRN-0"),
         ("config.json", {"dtype": "float32"} | {f"MRN-{n}": [0.5] for n in range(30)}, "MRN-0"),
         ("config.json", {"ids": {n: f"MRN-{n}" for n in range(30)}}, "MRN-0"),
+        ("config.json", {"scaling": {"age": [54.43894, 9.0]}}, "54.43894"),
+        ("preprocessor_config.json", {"image_mean": [0.48145466], "rescale_factor": 1 / 255, "eps": 1e-12}, ""),
+        ("chat_template.jinja", TEMPLATE, ""),
         ("tokenizer.json", {"model": {"type": "WordPiece", "vocab": {"[UNK]": 0, "cough": 1}}}, ""),
         ("tokenizer.json", {"model": {"vocab": {"cough": 0, "okafor": 1}}}, "okafor"),
         ("tokenizer.json", {"added_tokens": [{"id": 9, "content": "okafor"}]}, "okafor"),
@@ -146,3 +155,18 @@ def test_text_must_come_from_the_jobs_own_files(name, content, sample, tmp_path)
     (tmp_path / name).write_text(content if isinstance(content, str) else json.dumps(content))
 
     assert PUBLIC.foreign_sample_in(tmp_path / name) == sample
+
+
+def test_a_token_is_found_after_a_large_sentencepiece_vocabulary():
+    tokens = [f"word{n}" for n in range(SEARCHES_MAX + 1)]
+    pieces = [b"\n%c%s\x15\0\0\0\0" % (len(token), token.encode()) for token in tokens]
+    public = PublicText([b"".join(b"\n%c%s" % (len(piece), piece) for piece in pieces)])
+
+    assert public.foreign_sample(tokens, is_vocabulary=True) == ""
+    assert public.foreign_sample([*tokens, "okafor"], is_vocabulary=True) == "okafor"
+
+
+def test_text_that_is_too_long_to_search_counts_as_foreign():
+    tokens = [f"word{n}" for n in range(SEARCHES_MAX + 1)]
+
+    assert PublicText([" ".join(tokens).encode()]).foreign_sample(tokens, is_vocabulary=True) == tokens[-1]
