@@ -4,7 +4,6 @@ import builtins
 import hashlib
 import json
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from datetime import date
 from functools import partial
@@ -22,8 +21,8 @@ from node.api.training.approved_rows import approved_rows
 from node.api.training.export_data import ExportWithData
 from node.api.training.model_arguments import is_model_file as is_model_file
 from node.api.training.model_arguments import reading_hints as reading_hints
+from node.api.training.model_code import require_allowed, require_runnable
 from node.api.training.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX
-from node.api.training.model_exports import export_file, export_format, require_onnx
 from node.api.training.model_files import (
     check_output,
     copy_model,
@@ -43,7 +42,6 @@ from node.base.read_hints import code_hints, names_encoding
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, VersionComparison
 from node.learning.spec.coefficients import Equation, equations_of
-from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import family_of_model, open_model
 
@@ -82,7 +80,7 @@ class Models:
 
     `3f9a` names the result of the job with that id prefix, and `3f9a/7` its model from round 7. `show`, `predict`,
     `evaluate`, `compare`, `export` and `features` also accept the path of a model file. Methods raise `InvalidArgument`
-    if the model can't be found or read.
+    if the model can't be found or read. A model's code must be allowed: docs/predictions.md#allow-a-models-code.
 
     Example::
 
@@ -149,6 +147,7 @@ class Models:
         path, _ = await self._file_of(model)
         content = await run_in_thread(lambda: read_model_file(path))
         require_predictions(model, content)
+        await run_in_thread(lambda: require_runnable(self._session, model, content, data))
         hints = await reading_hints(self._session, model, content, data, (*read_as, *code_hints(missing, real)))
         predictor = Predictor(self._session, content, threshold=threshold, future=future, interval=interval)
 
@@ -224,6 +223,7 @@ class Models:
 
         path, version = await self._file_of(model)
         content = await run_in_thread(lambda: read_model_file(path))
+        await run_in_thread(lambda: require_runnable(self._session, model, content, data))
         # The job's split brings the approval's own hints.
         named = path if data is None else model
         hints = await reading_hints(
@@ -265,11 +265,17 @@ class Models:
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.api.training.comparisons import compare_versions
+        from node.api.training.overlaps import ComparedModel
 
         if data is None and read_as:
             raise InvalidArgument("--read-as needs --data FILE: a job's rows are read as they were approved")
-        models = [(str(model), *await self._file_of(model)) for model in (first, second)]
-        return await compare_versions(self._session, models, data, (*read_as, *code_hints(missing, real)), environment)
+
+        async def read(model: Path | str) -> ComparedModel:
+            path, version = await self._file_of(model)
+            return ComparedModel(model, path, await run_in_thread(lambda: read_model_file(path)), version)
+
+        hints = (*read_as, *code_hints(missing, real))
+        return await compare_versions(self._session, await read(first), await read(second), data, hints, environment)
 
     @takes_accept
     async def finetune(
@@ -312,6 +318,7 @@ class Models:
         job = await self._job_of(model)
         search = search_for(job, model, rounds, learning_rate)
         content = await run_in_thread(lambda: read_model_file(path))
+        await run_in_thread(lambda: require_allowed(self._session, model, content))
         hints = await reading_hints(self._session, path, content, None, code_hints(missing, real))
 
         def run_finetuning(source: Path, split: JobSplit) -> ModelComparison:
@@ -360,7 +367,6 @@ class Models:
             InvalidArgument: `out` is the model file itself, the model has no such format, or the `onnx` extra is not
                 installed.
         """
-        target = export_format(Path(out))
         exports.require_export_options(Path(out), trained_only=trained_only, peft=peft, all_files=all_files)
         if Folder(self._session.folder).settings.exists():
             job = None if is_model_file(model) else await self._session.find("job", str(model).partition("/")[0])
@@ -371,18 +377,8 @@ class Models:
             await run_in_thread(lambda: write(self._session, path, Path(out)))
             return
         details = None if version is None else await self._job_of(str(model))
-        with_data = ExportWithData(self._session, path, version, details, data, environment)
-        if await run_in_thread(lambda: exports.is_folder_export(path, Path(out), all_files=all_files)):
-            await with_data.folder(Path(out), all_files=all_files)
-            return
-        if target is Feature.STATE_DICT:
-            await with_data.state_dict(Path(out))
-            return
-        if target is Feature.ONNX:
-            require_onnx()
-        data = data if target is Feature.ONNX else None
-        async with nullcontext() if data is None else find_data(self._session, data, shows_rows=False) as sample:
-            await run_in_thread(lambda: export_file(self._session, path, Path(out), environment, sample))
+        export = ExportWithData(self._session, model, path, version, details, data, environment)
+        await export.write(Path(out), all_files=all_files)
 
     @takes_accept
     async def features(

@@ -12,6 +12,7 @@ from node.api.compute.stores import task_store_of
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.api.training.files import program_of
+from node.api.training.model_files import read_model_file
 from node.app.authoring.files.job_toml import read_toml
 from node.app.authoring.files.program_table import source_fields
 from node.app.consent.lifecycle.seen_terms import has_shown_several_programs
@@ -30,6 +31,7 @@ from node.edge.rpc.actor import caller
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import open_model
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import WITHOUT_LABEL
 
@@ -51,8 +53,8 @@ _NEEDS_JOB_FILE = Message.of(
 class Programs:
     """Custom programs and this member's allowlist.
 
-    `which` is a job or task id (or a prefix that is unique among both), a Python file or folder, or the name of a
-    built-in task program.
+    `which` is a job or task id (or a prefix that is unique among both), a Python file or folder, a model file, or the
+    name of a built-in task program.
 
     Example::
 
@@ -83,6 +85,8 @@ class Programs:
         if which in KINDS:
             return Program(kind="program", source=TASK_PROGRAMS.sources[str(which)])
         path = Path(which)
+        if path.suffix == ".safetensors":
+            return await run_in_thread(lambda: _program_in_model(path))
         # A folder that is named like an id must not stand in for that job's program.
         if path.suffix == ".py" or (not re.fullmatch("[0-9a-f]*", str(which)) and await run_in_thread(path.is_dir)):
             return _program(_read(path))
@@ -264,6 +268,13 @@ def _program(source: str) -> Program:
         raise InvalidArgument(f"a program must have 1 to {SOURCE_BYTES_MAX} characters")
     files_in(source)
     return Program.model_validate({"kind": "program", **source_fields(source)})
+
+
+def _program_in_model(file: Path) -> Program:
+    program = JobSpec.within(open_model(read_model_file(file))[0]).program
+    if program is None or not program.source:
+        raise InvalidArgument(f"the model {file} has no custom program")
+    return program
 
 
 def _read(file: Path) -> str:

@@ -3,6 +3,7 @@
 import asyncio
 import csv
 import re
+from functools import partial
 
 import pytest
 import torch
@@ -12,6 +13,7 @@ from typer.testing import CliRunner
 from node.api import InvalidArgument
 from node.app.authoring.drafts.script import draft_script
 from node.app.tasks.allowlist import ProgramRefused, Programs
+from node.base.sandbox.sandbox import why_not
 from node.cli.main import lepton
 from node.testing.cluster import Cluster
 from tests.tools.scripts import new_model, write_data, write_script
@@ -89,16 +91,54 @@ async def test_tables_list_their_lineage_and_count_training_rows(tmp_path):
     assert without_data.training_rows == "unknown"
 
 
+async def run_program(network, folder, *, held_out):
+    (folder / "model.py").write_text(PROGRAM)
+    recipe = {**LOGISTIC, "model": {"file": "model.py"}, "held_out": held_out}
+    job = await network.propose({"name": "program", "purpose": "tests", "rounds": 1, "recipe": recipe})
+    await network.clients["m1"].programs.allow(job)
+    await network.approve(job)
+    await network.ended(job)
+    return job
+
+
+@pytest.mark.tier("release")
+async def test_unallowed_code_runs_only_from_a_named_file_on_a_named_file(tmp_path):
+    if why := why_not():
+        pytest.skip(why)
+    async with tree_members(tmp_path, members=1, settings=SETTINGS) as network:
+        network.cluster["m1"].write_keys()
+        client, rows = network.clients["m1"], network.files["m1"]
+        models = client.models
+        job = await run_program(network, tmp_path, held_out=True)
+        logistic = (await network.run({"name": "logistic", "purpose": "tests", "rounds": 1, "recipe": LOGISTIC}))["id"]
+        file = await models.file(job)
+        await client.data.add(rows, "stored", label="rows", purpose="tests")
+        client.programs.forbid((await client.programs.get(job)).digest)
+
+        for refused in (
+            partial(models.predict, job, rows),
+            partial(models.evaluate, job),
+            partial(models.finetune, job),
+            partial(models.export, job, tmp_path / "model.pt"),
+            partial(models.compare, job, logistic, rows),
+            partial(client.stats.on_file(rows).validate, model=job),
+            partial(models.predict, file, "stored"),
+            partial(models.compare, file, logistic),
+        ):
+            with pytest.raises(ProgramRefused, match="not allowed at this member"):
+                await refused()
+        on_file = await models.evaluate(file, rows)
+        await client.programs.allow(file)
+        allowed = await models.evaluate(job, rows)
+
+    assert on_file.metrics == allowed.metrics
+
+
 @pytest.mark.tier("release")
 async def test_a_program_scores_a_table_with_its_own_code(tmp_path):
-    (tmp_path / "model.py").write_text(PROGRAM)
-    recipe = {**LOGISTIC, "model": {"file": "model.py"}, "held_out": False}
     async with tree_members(tmp_path, members=1, settings=SETTINGS) as network:
         client = network.clients["m1"]
-        program = await network.propose({"name": "program", "purpose": "tests", "rounds": 1, "recipe": recipe})
-        await client.programs.allow(program)
-        await network.approve(program)
-        await network.ended(program)
+        program = await run_program(network, tmp_path, held_out=False)
         logistic = (await network.run({"name": "logistic", "purpose": "tests", "rounds": 1, "recipe": LOGISTIC}))["id"]
         (unseen := tmp_path / "unseen.csv").write_text(HEADER + tree_rows(9, 150))
 

@@ -1,6 +1,7 @@
 """`model export` gives the folder that a script saves, with the job's result in it and nothing else."""
 
 import asyncio
+import re
 from contextlib import asynccontextmanager
 
 import pytest
@@ -23,6 +24,7 @@ import lepton, torch
 
 row = pathlib.Path(lepton.data_path()).read_text()
 model = torch.nn.Linear(2, 2)
+model.register_buffer("letters", torch.tensor(len(row)))
 average = copy.deepcopy(model)
 os.makedirs("run", exist_ok=True)
 for epoch in lepton.rounds(model, examples=9, default=2, exclude=EXCLUDE):
@@ -82,6 +84,21 @@ def names_in(folder):
     return sorted(str(file.relative_to(folder)) for file in folder.rglob("*") if not file.is_dir())
 
 
+async def assert_needs_allowance(client, job, folder):
+    """In this tier, the member has no sandbox, so the rule has no exception."""
+    file, data = await client.models.file(job), folder / "made-up.txt"
+    digest = client.programs.forbid((await client.programs.get(job)).digest)
+    for model in (job, file):
+        refusal = f"not allowed at this member.*program allow {re.escape(str(model))}"
+        for out in ("refused", "refused.pt"):
+            with pytest.raises(ProgramRefused, match=refusal):
+                await client.models.export(model, folder / out, data=data)
+        with pytest.raises(ProgramRefused, match=refusal):
+            await client.models.evaluate(model, data)
+    await client.models.export(job, folder / "trained.pt", trained_only=True)
+    assert (await client.programs.allow(file)).digest == digest
+
+
 async def test_folder_has_the_chosen_rounds_model_and_no_rows(tmp_path):
     async with trained(tmp_path, SAVES) as (client, job, written, said):
         await client.models.export(f"{job}/1", tmp_path / "model", data=tmp_path / "made-up.txt")
@@ -92,11 +109,13 @@ async def test_folder_has_the_chosen_rounds_model_and_no_rows(tmp_path):
         with pytest.raises(LearnerError, match=f"cannot predict.*model export {job} --out model"):
             await client.models.predict(job, "unlabelled rows that the script could not read")
         first_round = torch.load(written / "after-0.pt")
+        await assert_needs_allowance(client, job, tmp_path)
 
     assert names_in(tmp_path / "model") == ["config.json", "last.pt"]
     torch.testing.assert_close(torch.load(tmp_path / "model/last.pt")["model"], first_round, rtol=0, atol=1e-5)
     assert not (tmp_path / "stopped").exists()
     assert any("left out run/average.pt: the script saved other weights" in line for line in said)
+    assert any("your own values of buffers" in line and "letters" in line for line in said)
     assert any("run/errors.txt" in line and "--all-files" in line for line in said)
 
 
@@ -138,10 +157,10 @@ async def test_lying_worker_cannot_leave_the_folder_or_add_code(tmp_path):
 
 
 @pytest.mark.tier("release")
-async def test_forbidden_script_does_not_run(tmp_path):
+async def test_unallowed_model_file_is_not_exported_as_a_folder_even_in_the_sandbox(tmp_path):
     async with trained(tmp_path, SAVES) as (client, job, _, _):
-        client.programs.forbid((await client.programs.allow(job)).digest)
-        with pytest.raises(ProgramRefused, match=f"not allowed at this member.*program allow {job[:16]}"):
-            await client.models.export(job, tmp_path / "model")
+        client.programs.forbid((await client.programs.get(job)).digest)
+        with pytest.raises(ProgramRefused, match="not allowed at this member"):
+            await client.models.export(await client.models.file(job), tmp_path / "model", data=tmp_path / "made-up.txt")
 
     assert not (tmp_path / "model").exists()

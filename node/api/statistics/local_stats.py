@@ -98,6 +98,7 @@ class LocalStats(Queries):
     async def _validate(self, model: Path | str, study: str) -> StatsResult:
         # Imported lazily: they load the learning code.
         from node.api.models import read_model, reading_hints
+        from node.api.training.model_code import require_runnable
         from node.api.training.validation import validate_file
 
         if study:
@@ -109,6 +110,7 @@ class LocalStats(Queries):
             for pairs in (self._choices.missing, self._choices.real)
         )
         content = await read_model(self._session, model)
+        await run_in_thread(lambda: require_runnable(self._session, model, content, self._data))
         folder, notes = self._session.folder, list[str]()
         async with self._accepting(), find_data(self._session, self._data, shows_rows=False) as path:
             hints = await reading_hints(

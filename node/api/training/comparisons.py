@@ -11,28 +11,27 @@ import numpy as np
 from node.api.datasets.local_data import find_data
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
-from node.api.shapes import ModelVersion
 from node.api.training.approved_rows import approved_rows
 from node.api.training.model_arguments import reading_hints
-from node.api.training.model_files import read_model_file, scoring_tensors
+from node.api.training.model_code import require_allowed, require_runnable
+from node.api.training.model_files import scoring_tensors
 from node.api.training.model_notes import checked_notes
 from node.api.training.overlaps import ComparedModel, ComparedRows, same_code, summarized, training_overlaps
-from node.app.folder.settings import Folder
-from node.app.tasks.allowlist import Programs, local_learner
+from node.app.tasks.allowlist import local_learner
 from node.base.findings.acceptance import without_stops
 from node.base.messages import Message
+from node.learning.data.arrays import Indices
 from node.learning.evaluation.reports import JobSplit, PairedReport, Verdict, VersionComparison
 from node.learning.evaluation.same_rows import TableRows, common_rows, score_table, why_not_comparable
 from node.learning.evaluation.scoring import Scores, compare, selection_of
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.recipe import canonical_json
 from node.learning.worker import one_shot
 from node.learning.worker.messages import CompareRequest
 
 
 @dataclass(frozen=True, slots=True)
 class _Scorer:
-    """Scores models on one file or folder. Its methods block, and raise `LearnerError` or `ProgramRefused`."""
+    """Scores models on one file or folder. Its methods block, and raise `LearnerError`."""
 
     session: Session
     source: Path
@@ -49,7 +48,6 @@ class _Scorer:
         """Score a model with its own code, by the metric of `deciding`."""
         if not model.recipe.family.runs_program:
             return score_table(model.content, self.source, rows, self.all_hints, selection_of(deciding.recipe))
-        self._require_allowed(model)
         learner = local_learner(self.session.folder, environment=self.environment)
         parts = [rows.positions.astype(np.int64).tobytes(), rows.groups.tobytes(), open_model(deciding.content)[0]]
         request = CompareRequest(read_as=self.all_hints)
@@ -57,33 +55,43 @@ class _Scorer:
 
     def on_examples(self, first: ComparedModel, second: ComparedModel) -> tuple[PairedReport, ...]:
         """Score both models with the second's code."""
-        self._require_allowed(second)
-        first_local, local = (scoring_tensors(one.path, one.content, self.session.say) for one in (first, second))
+        first_local = scoring_tensors(first.path, first.content, self.session.say)
+        local = scoring_tensors(second.path, second.content, self.session.say)
         learner = local_learner(self.session.folder, environment=self.environment)
         partition = None if self.split is None else self.split.partition
         request = CompareRequest(split=self.split, read_as=self.hints, partition=partition)
         parts = [local or b"", open_model(first.content)[1], first_local or b""]
         return one_shot.paired_reports(learner, second.content, self.source, request, parts, 2, local)
 
-    def _require_allowed(self, model: ComparedModel) -> None:
-        """Outside a member's folder there is no allowlist, and only the sandbox limits the code."""
-        folder = Folder(self.session.folder)
-        if folder.settings.exists():
-            job = "JOB" if model.version is None else model.version["job"][:16]
-            Programs(folder).require_allowed(canonical_json(model.recipe.model_dump()), job)
-
 
 async def compare_versions(
     session: Session,
-    models: Sequence[tuple[str, Path, ModelVersion | None]],
+    first: ComparedModel,
+    second: ComparedModel,
     data: Path | str | None,
     read_as: Sequence[str],
     environment: Path | str,
 ) -> VersionComparison:
-    """See `Models.compare`. Each of the two models is given by its name, its file, and its version in a job."""
-    first, second = await run_in_thread(
-        lambda: [ComparedModel(name, path, read_model_file(path), version) for name, path, version in models]
-    )
+    """See `Models.compare`."""
+    _require_comparable(first, second)
+    await run_in_thread(lambda: _require_code(session, first, second, data))
+    # The job's split brings the approval's own hints.
+    named = second.path if data is None else second.model
+    hints = await reading_hints(session, named, second.content, data, read_as, labelled=True)
+    async with _rows_of(session, second, data) as (source, split):
+        scorer = _Scorer(session, source, split, hints, environment)
+        reports, positions = await run_in_thread(lambda: _score_both(scorer, first, second))
+        is_approved_table = split is not None and positions is not None
+        notes = checked_notes(_notes(first, second, reports, is_approved_table=is_approved_table))
+        before, after = map(_scores, reports)
+        rows = ComparedRows(source, scorer.all_hints, positions, split is not None, first, second, reports)
+        overlaps = await training_overlaps(session, rows)
+    difference, tested = compare(after, before)
+    verdict: Verdict | Literal["untested"] = "untested" if second.recipe.family.owns_loop else tested
+    return VersionComparison(before.report, after.report, difference, verdict, summarized(overlaps), overlaps, notes)
+
+
+def _require_comparable(first: ComparedModel, second: ComparedModel) -> None:
     if why := why_not_comparable(first.preprocessing, second.preprocessing):
         raise InvalidArgument(
             Message.of(
@@ -94,21 +102,15 @@ async def compare_versions(
                 why=why,
             )
         )
-    # The job's split brings the approval's own hints.
-    named = second.path if data is None else second.name
-    hints = await reading_hints(session, named, second.content, data, read_as, labelled=True)
-    async with _rows_of(session, second, data) as (source, split):
-        scorer = _Scorer(session, source, split, hints, environment)
-        reports, table = await run_in_thread(lambda: _score_both(scorer, first, second))
-        notes = checked_notes(_notes(first, second, reports, is_approved_table=bool(split and table)))
-        positions = None if table is None else table.positions
-        before, after = map(_scores, reports)
-        scored = (first, before.report), (second, after.report)
-        rows = ComparedRows(source, scorer.all_hints, positions, split is not None, scored)
-        overlaps = await training_overlaps(session, rows)
-    difference, tested = compare(after, before)
-    verdict: Verdict | Literal["untested"] = "untested" if second.recipe.family.owns_loop else tested
-    return VersionComparison(before.report, after.report, difference, verdict, summarized(overlaps), overlaps, notes)
+
+
+def _require_code(session: Session, first: ComparedModel, second: ComparedModel, data: Path | str | None) -> None:
+    """Raise `ProgramRefused` unless all code that `_score_both` runs may read the rows."""
+    for one in [second] if second.recipe.uses_load_data else [first, second]:
+        if data is None:
+            require_allowed(session, one.model, one.content)
+        else:
+            require_runnable(session, one.model, one.content, data)
 
 
 @asynccontextmanager
@@ -128,11 +130,12 @@ async def _rows_of(
 
 def _score_both(
     scorer: _Scorer, first: ComparedModel, second: ComparedModel
-) -> tuple[tuple[PairedReport, ...], TableRows | None]:
+) -> tuple[tuple[PairedReport, ...], Indices | None]:
+    """Both reports, and the positions of the rows if Lepton has selected them in a table."""
     if second.recipe.uses_load_data:
         return scorer.on_examples(first, second), None
     rows = common_rows(first.recipe, second.recipe, scorer.source, scorer.split, scorer.hints)
-    return tuple(scorer.on_table(model, rows, second) for model in (first, second)), rows
+    return tuple(scorer.on_table(model, rows, second) for model in (first, second)), rows.positions
 
 
 def _notes(
@@ -156,4 +159,5 @@ def _notes(
 
 
 def _scores(paired: PairedReport) -> Scores:
-    return Scores(replace(paired.report, notes=()), None if paired.terms is None else np.array(paired.terms))
+    terms = None if paired.terms is None else np.array(paired.terms)
+    return Scores(replace(paired.report, notes=()), terms)

@@ -35,10 +35,10 @@ def export_format(out: Path) -> Feature:
     return _FORMATS.get(out.suffix.lower(), Feature.ONNX)
 
 
-def is_folder_export(path: Path, out: Path, *, all_files: bool) -> bool:
-    """Whether the model at `path` is a script's, and `out` names a folder. Raises `InvalidArgument`."""
+def is_folder_export(content: Buffer, out: Path, *, all_files: bool) -> bool:
+    """Whether the model is a script's, and `out` names a folder. Raises `InvalidArgument`."""
     names_folder = out.is_dir() or not _FILE_SUFFIX.fullmatch(out.suffix)
-    if not names_folder or not family_of_model(read_model_file(path)).supports(Feature.FOLDER):
+    if not names_folder or not family_of_model(content).supports(Feature.FOLDER):
         if all_files:
             raise InvalidArgument("--all-files needs a training script's model, and a folder such as --out model")
         return False

@@ -107,6 +107,17 @@ def scoring_tensors(path: Path, model_file: Buffer, warn: Callable[[str], None])
 
 def excluded_tensors(model_file: Buffer) -> list[str]:
     """The names of the tensors that a training script does not share."""
+    return [printable(name) for name in _layout_of(model_file).excluded]
+
+
+def local_buffers(model_file: Buffer) -> list[str]:
+    """The names of a training script's buffers that cannot be averaged, except for BatchNorm's counters and totals."""
+    layout = _layout_of(model_file)
+    names = [name for name in layout.unaveraged if name not in layout.from_sums]
+    return [printable(name) for name in names if not name.endswith("num_batches_tracked")]
+
+
+def _layout_of(model_file: Buffer) -> Layout:
     program = JobSpec.within(open_model(model_file)[0]).program
     assert program is not None, "a script is a program"
-    return [printable(name) for name in Layout.in_source(program.source).excluded]
+    return Layout.in_source(program.source)

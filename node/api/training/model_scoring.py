@@ -50,8 +50,10 @@ def evaluate_file(
     record_export: Callable[[Path], None] = record_nothing,
 ) -> ModelReport:
     """Score the model file at `path` on `source`, and write its plot. Blocks; raises `LearnerError`."""
-    recipe, plot = JobSpec.within(open_model(content)[0]).recipe, options.plot
-    report = partial(report_on, interval=None if recipe.naive is None else options.interval or USUAL_LEVEL)
+    recipe = JobSpec.within(open_model(content)[0]).recipe
+    plot = options.plot
+    interval = None if recipe.naive is None else options.interval or USUAL_LEVEL
+    report = partial(report_on, interval=interval)
     if recipe.family.runs_program:
         local = scoring_tensors(path, content, session.say)
         learner = local_learner(session.folder, environment=options.environment)

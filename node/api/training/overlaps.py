@@ -21,7 +21,7 @@ from node.base.ml.selection import LOSS
 from node.base.sandbox.data_digests import data_digest
 from node.base.types import Digest
 from node.learning.data.arrays import Indices
-from node.learning.evaluation.reports import Inclusion, ModelReport, TrainingOverlap
+from node.learning.evaluation.reports import Inclusion, PairedReport, TrainingOverlap
 from node.learning.evaluation.same_rows import Matches, count_trained
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
@@ -37,13 +37,19 @@ _OTHER_SCORE: Final = 1e-2
 
 @dataclass(frozen=True)
 class ComparedModel:
-    """A model, with the name that the user gave it."""
+    """One of the two models."""
 
-    name: str
+    model: Path | str
+    """The name or path that the user gave."""
     path: Path
     content: Buffer
     version: ModelVersion | None
     """None for a file."""
+
+    @property
+    def name(self) -> str:
+        """For messages."""
+        return str(self.model)
 
     @cached_property
     def preprocessing(self) -> Preprocessing:
@@ -65,13 +71,11 @@ class ComparedRows:
     positions: Indices | None
     """Those in a table. None if a program has loaded the data."""
     are_validation_rows: bool
-    scored: tuple[tuple[ComparedModel, ModelReport], ...]
-    """The first and the second model, with their results."""
-
-    @property
-    def second(self) -> ComparedModel:
-        """The model whose job or code has selected the rows."""
-        return self.scored[1][0]
+    first: ComparedModel
+    second: ComparedModel
+    """The model whose job or code has selected the rows."""
+    reports: Sequence[PairedReport]
+    """Those of the first and the second model."""
 
 
 def same_code(first: Recipe, second: Recipe) -> bool:
@@ -93,7 +97,7 @@ def summarized(overlaps: Iterable[TrainingOverlap]) -> Inclusion:
 async def training_overlaps(session: Session, rows: ComparedRows) -> tuple[TrainingOverlap, ...]:
     """An entry for each model file, and for each job behind the other models in which this member has trained."""
     overlaps: dict[str, TrainingOverlap] = {}
-    for model, _ in rows.scored:
+    for model in (rows.first, rows.second):
         if model.version is None:
             reason = "this machine has no record of the model's training data"
             overlaps[model.name] = TrainingOverlap(model.name, "unknown", reason=reason)
@@ -119,16 +123,17 @@ async def _lineage(session: Session, version: ModelVersion) -> list[ModelVersion
 async def _overlap(session: Session, job: Job, version: ModelVersion, rows: ComparedRows) -> TrainingOverlap:
     second = rows.second.version
     if rows.are_validation_rows and second is not None and second["job"] == job["id"]:
-        return TrainingOverlap(job["id"], "none", 0) if rows.positions is not None else _in_same_data(job, rows)
+        if rows.positions is None:
+            return _in_same_data(job, rows)
+        return TrainingOverlap(job["id"], "none", 0)
     try:
         if rows.positions is not None:
             return _in_table(job, await _count_in_table(session, job, version, rows, rows.positions))
         async with approved_data_of(session, job, version) as (approved, _):
             is_same_data = await run_in_thread(lambda: data_digest(approved) == data_digest(rows.source))
     except (InvalidArgument, LearnerError) as error:
-        return TrainingOverlap(
-            job["id"], "unknown", reason=f"cannot compare them with its data: {str(error).rstrip('.')}"
-        )
+        reason = f"cannot compare them with its data: {str(error).rstrip('.')}"
+        return TrainingOverlap(job["id"], "unknown", reason=reason)
     if not is_same_data:
         reason = "it had other data, and Lepton cannot see which examples the code reads"
         return TrainingOverlap(job["id"], "unknown", reason=reason)
@@ -138,7 +143,8 @@ async def _overlap(session: Session, job: Job, version: ModelVersion, rows: Comp
 async def _count_in_table(
     session: Session, job: Job, version: ModelVersion, rows: ComparedRows, positions: Indices
 ) -> Matches:
-    spec, scored = JobSpec.from_json(job["recipe"]), (rows.source, rows.read_as, positions)
+    spec = JobSpec.from_json(job["recipe"])
+    scored = (rows.source, rows.read_as, positions)
     if spec.holds_out:
         async with approved_rows(session, job, version) as (approved, split):
             return await run_in_thread(lambda: count_trained(spec.recipe, approved, split, split.read_as, scored))
@@ -155,7 +161,8 @@ def _in_table(job: Job, matches: Matches) -> TrainingOverlap:
 
 def _in_same_data(job: Job, rows: ComparedRows) -> TrainingOverlap:
     """The answer for a job whose program has loaded the same data as that of the second model."""
-    recipe, scoring = JobSpec.from_json(job["recipe"]).recipe, rows.second.recipe
+    recipe = JobSpec.from_json(job["recipe"]).recipe
+    scoring = rows.second.recipe
     assert isinstance(scoring.model, Program), "only a program loads its data"
     if not rows.are_validation_rows and not scoring.family.owns_loop:
         return TrainingOverlap(job["id"], "some")
@@ -175,12 +182,12 @@ def _in_same_data(job: Job, rows: ComparedRows) -> TrainingOverlap:
 
 def _score_changes(job: Job, rows: ComparedRows) -> dict[str, float]:
     """By metric, how far a compared model of this job is from its score on the job's validation examples."""
-    for model, report in rows.scored:
+    for model, paired in zip((rows.first, rows.second), rows.reports, strict=True):
         if model.version is not None and model.version["job"] == job["id"] and model.version["here"] is not None:
             stored = model.version["here"]["metrics"]
             return {
                 name: abs(estimate.value / stored[name] - 1)
-                for name, estimate in report.metrics.items()
+                for name, estimate in paired.report.metrics.items()
                 if stored.get(name)
             }
     return {}

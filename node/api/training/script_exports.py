@@ -3,13 +3,11 @@
 The script runs in the sandbox, in a temporary folder. Its worker reports which files make up the model, but the script
 controls that report. So these rules are enforced here, outside the sandbox:
 
-- A member runs only a script that it has allowed.
 - Only regular files of that folder are read, and they are written only below the export's folder.
 - Without `all_files`, only weights, configurations and tokenizers are copied, and no pickle that could run code.
 - The user is told of every file that is copied.
 """
 
-import json
 import shutil
 import stat
 import tempfile
@@ -22,10 +20,8 @@ import torch
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session
-from node.api.training.model_files import excluded_tensors, local_tensors, read_model_file
-from node.app.folder.settings import Folder
-from node.app.tasks.allowlist import Programs, local_learner
-from node.base.buffers.views import Buffer
+from node.api.training.model_files import excluded_tensors, local_buffers, local_tensors, read_model_file
+from node.app.tasks.allowlist import local_learner
 from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
@@ -39,7 +35,6 @@ from node.learning.script.export.report import (
     is_description,
     may_have_weights,
 )
-from node.learning.spec.modelfile import open_model
 from node.learning.spec.shared_tables import exported_layers_findings, listed_layers
 from node.learning.worker import one_shot
 
@@ -52,11 +47,10 @@ _TOKENIZER_STARTS: Final = (b"\n", b"IQ== 0")
 
 
 def export_folder(
-    session: Session, path: Path, out: Path, data: Path, environment: Path | str, *, job: str, all_files: bool
+    session: Session, path: Path, out: Path, data: Path, environment: Path | str, *, all_files: bool
 ) -> None:
     """Write what the script saves, with the model at `path` in it, to the new folder `out`. Raises `ExplainedError`."""
     content = read_model_file(path)
-    _require_allowed(Folder(session.folder), content, job)
     local = local_tensors(path, content, session.say)
     findings = _excluded_findings(excluded_tensors(content), local)
     require_accepted(findings)
@@ -73,17 +67,10 @@ def export_folder(
         _copy(written, targets, out)
     left_out = [name for name in names if name not in targets.values()]
     unchecked = [target for target, name in targets.items() if name not in of_model]
-    notes = [*findings, *_origin_notes(saved, left_out), *_other_notes(left_out, unchecked)]
+    notes = [*findings, *_origin_notes(saved, left_out), *_data_notes(local_buffers(content), left_out, unchecked)]
     for note in (*notes, *export_totals(content, out / STATE_DICT_FILE)):
         session.say(note)
     session.say(Message.of("{out} has {files}", out=out, files=_listed(sorted(targets))))
-
-
-def _require_allowed(folder: Folder, content: Buffer, job: str) -> None:
-    """Without a member, there is no allowlist, and the user has chosen both the model file and the data."""
-    if folder.settings.exists():
-        recipe = json.loads(open_model(content)[0])["recipe"]
-        Programs(folder).require_allowed(json.dumps(recipe).encode(), job)
 
 
 def _excluded_findings(excluded: Sequence[str], local: bytes | None) -> list[str]:
@@ -178,7 +165,10 @@ def _origin_notes(saved: SavedModel, left_out: Sequence[str]) -> Iterator[str]:
         yield Message.finding("export-adapter-merged", template, folder=ADAPTER_FOLDER)
 
 
-def _other_notes(left_out: Sequence[str], unchecked: Sequence[str]) -> Iterator[str]:
+def _data_notes(buffers: Sequence[str], left_out: Sequence[str], unchecked: Sequence[str]) -> Iterator[str]:
+    if buffers:
+        template = "the model has your own values of buffers that are not averaged, which may reveal your data: {names}"
+        yield Message.finding("export-has-own-buffers", template, names=listed_layers(buffers))
     if left_out:
         template = "left out the script's other files, which may hold your data: {files}. --all-files exports them too"
         yield Message.finding("export-files-left-out", template, files=_listed(left_out, _LEFT_OUT_SHOWN_MAX))
@@ -190,5 +180,7 @@ def _other_notes(left_out: Sequence[str], unchecked: Sequence[str]) -> Iterator[
 def _listed(names: Sequence[str], shown_max: int | None = None) -> str:
     """The script has chosen the names."""
     shown = names[:shown_max]
-    more = len(names) - len(shown)
-    return ", ".join(map(printable, shown)) + (f" and {more} more" if more else "")
+    text = ", ".join(map(printable, shown))
+    if len(shown) < len(names):
+        text += f" and {len(names) - len(shown)} more"
+    return text

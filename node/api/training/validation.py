@@ -34,7 +34,7 @@ def validate_file(
 ) -> tuple[Result, Analysis]:
     """Validate a model file on all rows of `data`. Blocks; raises `LearnerError`, `AnalyticsError`.
 
-    `folder` is the member's. It is read only for a custom program, which must be allowed there.
+    `folder` is the member's. It is read only for a custom program.
     """
     # Imported lazily: other calls must not load torch.
     from node.learning.evaluation.row_scores import row_scores

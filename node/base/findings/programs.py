@@ -85,10 +85,16 @@ DECLARED: Final = (
         "With `--all-files`, an export has files that may hold the member's rows, or pickles that run code.",
     ),
     Declaration(
+        "export-has-own-buffers",
+        Outcome.INFORMS,
+        "An exported folder has this member's values of the buffers that cannot be averaged, such as integers. A "
+        "script may have filled them from the data.",
+    ),
+    Declaration(
         "export-has-own-text",
         Outcome.STOPS,
         "An exported configuration or tokenizer has content that is not in the job's code or files, such as a "
-        "vocabulary from the member's data. Accept this only if it is not private.",
+        "vocabulary or a mean from the member's data. Accept this only if it is not private.",
     ),
     Declaration(
         "export-saved-by-lepton",

@@ -45,7 +45,8 @@ commands = typer.Typer(no_args_is_help=True, help="Write, review and allow custo
 OVERRIDES = frozenset(("load_data", "collate", "group_ids", "loss", "predict", "evaluate", "train"))
 
 ProgramSource = Annotated[
-    str, typer.Argument(help="A job or task id, a .py file or a folder, or the name of a built-in task program.")
+    str,
+    typer.Argument(help="A job or task id, a .py file or a folder, a model file, or a built-in task program's name."),
 ]
 
 

@@ -36,7 +36,7 @@ def compare(
     """Score two models on the same rows, and say whether you have trained on those. Nothing is sent to other members.
 
     A script selects its own examples, so the second model's script and arguments score both models. The same holds for
-    a program that defines `load_data`. The code must be allowed at this member, and runs in the sandbox.
+    a program that defines `load_data`. The code runs in the sandbox.
 
     Example: lepton model compare 3f9a 77c2
 
