@@ -143,14 +143,14 @@ async def test_a_new_user_goes_from_a_csv_file_to_predictions(practice, open_lin
     correct = sum((float(row["disease_probability"]) > 0.5) == (patient["disease"] == "1") for patient, row in pairs)
     assert correct > 0.75 * len(patients)
     await page.get_by_role("link", name="Overview").click()
-    await (
-        page.get_by_role("region", name="Latest results")
-        .get_by_text(re.compile("AUC, (rounded )?mean of members"))
-        .wait_for()
-    )
+    score_label = re.compile("AUC, (rounded )?mean of members")
+    await page.get_by_role("region", name="Latest results").get_by_text(score_label).wait_for()
     await look(user, "overview-result")
     await page.get_by_role("link", name="Training", exact=True).click()
     await look(user, "jobs")
+    await page.get_by_role("link", name="List the models and their scores").click()
+    await page.get_by_role("row", name="Predict disease").get_by_text(score_label).wait_for()
+    await look(user, "models")
     assert user.faults == []
 
     # The tabs need no JavaScript.
