@@ -1,4 +1,4 @@
-"""A continued `Trainer` job has the learning rates of a plain run."""
+"""A continued job with the `Trainer` or Lightning has the learning rates of a plain run."""
 
 import asyncio
 
@@ -45,6 +45,40 @@ trainer.train()
 """
 
 
+LIGHTNING_SCRIPT = f"""\
+import argparse
+import lepton, lightning, torch, transformers
+
+parser = argparse.ArgumentParser()
+parser.add_argument("--learning_rate", type=float)
+options = parser.parse_args()
+open(lepton.data_path()).close()
+
+
+class Module(lightning.LightningModule):
+    def __init__(self):
+        super().__init__()
+        self.layer = torch.nn.Linear(1, 1)
+
+    def training_step(self, batch):
+        return self.layer(batch).square().mean()
+
+    def on_before_optimizer_step(self, optimizer):
+        with open("rates", "a") as file:
+            print(optimizer.param_groups[0]["lr"], file=file)
+
+    def configure_optimizers(self):
+        optimizer = torch.optim.SGD(self.parameters(), options.learning_rate)
+        steps = self.trainer.estimated_stepping_batches
+        scheduler = transformers.get_cosine_schedule_with_warmup(optimizer, {WARMUP_STEPS}, steps)
+        return [optimizer], [dict(scheduler=scheduler, interval="step")]
+
+
+trainer = lightning.Trainer(max_epochs=3, accelerator="cpu", logger=False, callbacks=[lepton.LightningCallback()])
+trainer.fit(Module(), torch.utils.data.DataLoader(torch.ones(2 * {EPOCH_STEPS}, 1), batch_size=2))
+"""
+
+
 def plain_rates(rate, rounds):
     optimizer, rates = torch.optim.SGD([torch.zeros(1, requires_grad=True)], lr=rate), []
     scheduler = transformers.get_cosine_schedule_with_warmup(optimizer, WARMUP_STEPS, rounds * EPOCH_STEPS)
@@ -62,8 +96,9 @@ async def run(cluster, client, job):
     return job
 
 
-async def test_the_schedule_starts_again_unless_it_is_resumed(tmp_path):
-    (script := tmp_path / "train.py").write_text(SCRIPT)
+@pytest.mark.parametrize("source", [SCRIPT, LIGHTNING_SCRIPT], ids=["trainer", "lightning"])
+async def test_the_schedule_starts_again_unless_it_is_resumed(source, tmp_path):
+    (script := tmp_path / "train.py").write_text(source)
     (data := tmp_path / "rows.txt").write_text("rows")
     await asyncio.to_thread(draft_script, script, tmp_path / "job.toml", data, ["--learning_rate", "0.1"])
 
