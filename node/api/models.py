@@ -18,7 +18,7 @@ from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.api.training import model_exports as exports
 from node.api.training.approved_rows import approved_rows
-from node.api.training.export_data import ExportWithData
+from node.api.training.export_data import ModelExport
 from node.api.training.model_arguments import is_model_file as is_model_file
 from node.api.training.model_arguments import reading_hints as reading_hints
 from node.api.training.model_code import require_allowed, require_runnable
@@ -29,6 +29,7 @@ from node.api.training.model_files import (
     read_model_file,
     reject_missing_model,
     require_training,
+    why_absent,
 )
 from node.api.training.model_notes import checked_notes
 from node.api.training.predictions import Predictions as Predictions
@@ -377,7 +378,7 @@ class Models:
             await run_in_thread(lambda: write(self._session, path, Path(out)))
             return
         details = None if version is None else await self._job_of(str(model))
-        export = ExportWithData(self._session, model, path, version, details, data, environment)
+        export = ModelExport(self._session, model, path, version, details, data, environment)
         await export.write(Path(out), all_files=all_files)
 
     @takes_accept
@@ -455,14 +456,7 @@ class Models:
         _, version = await self._find(model)
         job = await self._job_of(model)
         if version["path"] is None:
-            if (await self._session.client.status())["org"] in job["left_out"]:
-                raise InvalidArgument(
-                    "this member left the job, and gets no later models; name an earlier round, such as "
-                    f"{job['id'][:16]}/1, and restore it with lepton model restore if it is missing"
-                )
-            raise InvalidArgument(
-                f"the model is not in the member's folder; restore it with: lepton model restore {model}"
-            )
+            raise InvalidArgument(await why_absent(self._session, job, version, model))
         path = Path(version["path"])
         await run_in_thread(partial(require_intact, path, version["model"], model))
         await run_in_thread(partial(require_job_model, job, path))

@@ -83,7 +83,7 @@ async def predict(
         # Only these have excluded layers, so no prediction reads any.
         raise InvalidArgument("A training script or Flower app cannot predict here. Download the model instead.")
     if spec.claims_program:
-        await _require_runnable(member, job["id"])
+        await _require_allowed_and_sandboxed(member, job["id"])
     try:
         data = await chosen_rows(member, request, upload, stored)
         return await _predictions(request, member, job, model, data, options)
@@ -129,7 +129,7 @@ def _file_name(data: str) -> str:
     return "-".join([*words, "predictions.csv"])
 
 
-async def _require_runnable(member: Member, job: str) -> None:
+async def _require_allowed_and_sandboxed(member: Member, job: str) -> None:
     """A click must not run code that nobody has reviewed, or run it outside the sandbox, even with `unconfined`."""
     program = await member.programs.get(job)
     if not member.programs.is_allowed(program):

@@ -91,6 +91,28 @@ async def test_tables_list_their_lineage_and_count_training_rows(tmp_path):
     assert without_data.training_rows == "unknown"
 
 
+@pytest.mark.tier("release")
+async def test_a_newcomer_compares_the_result_with_the_model_that_it_started_from(tmp_path):
+    async with tree_members(tmp_path, members=2) as network:
+        veteran, newcomer = network.clients["m1"], network.clients["m2"]
+        job = {"name": "logistic", "purpose": "tests", "rounds": 1, "participants": ["m1"], "recipe": LOGISTIC}
+        old = await network.propose(job)
+        await veteran.jobs.approve(old, network.files["m1"])
+        await network.ended(old)
+        new = (await veteran.jobs.continue_from(old, participants=["m2"])).id
+        await network.cluster.until(lambda: all(len(one.up.backend.jobs(b"")) == 2 for one in network.cluster.running))
+        await network.approve(new)
+        await network.ended(new)
+        (unseen := tmp_path / "unseen.csv").write_text(HEADER + tree_rows(9, 150))
+
+        with pytest.raises(InvalidArgument, match=f"took no part.*name it as {new[:16]}/0"):
+            await newcomer.models.compare(old, new, unseen)
+        comparison = await newcomer.models.compare(f"{new[:16]}/0", new, unseen)
+        old_auc = await expected_auc(veteran.models, old, unseen)
+
+    assert comparison.first.headline.value == pytest.approx(old_auc)
+
+
 async def run_program(network, folder, *, held_out):
     (folder / "model.py").write_text(PROGRAM)
     recipe = {**LOGISTIC, "model": {"file": "model.py"}, "held_out": held_out}
@@ -124,6 +146,7 @@ async def test_unallowed_code_runs_only_from_a_named_file_on_a_named_file(tmp_pa
             partial(client.stats.on_file(rows).validate, model=job),
             partial(models.predict, file, "stored"),
             partial(models.compare, file, logistic),
+            partial(models.export, file, tmp_path / "model.pt", data=rows),
         ):
             with pytest.raises(ProgramRefused, match="not allowed at this member"):
                 await refused()

@@ -26,7 +26,7 @@ from node.learning.spec.families import Feature
 
 
 @dataclass(frozen=True, slots=True)
-class ExportWithData:
+class ModelExport:
     """One export."""
 
     session: Session
@@ -44,13 +44,15 @@ class ExportWithData:
     async def write(self, out: Path, *, all_files: bool) -> None:
         """Export in the format that `out` names. Raises `ExplainedError`."""
         content = await run_in_thread(lambda: read_model_file(self.path))
-        if await run_in_thread(lambda: is_folder_export(content, out, all_files=all_files)):
-            # A folder is made to be passed on, and unreviewed code could hide rows in it.
+        is_folder = await run_in_thread(lambda: is_folder_export(content, out, all_files=all_files))
+        if is_folder or self.data is not None:
+            # An export is made to be passed on, and unreviewed code could hide rows in it.
             await run_in_thread(lambda: require_allowed(self.session, self.model, content))
+        else:
+            await run_in_thread(lambda: require_runnable(self.session, self.model, content, None))
+        if is_folder:
             await self._folder(content, out, all_files=all_files)
-            return
-        await run_in_thread(lambda: require_runnable(self.session, self.model, content, self.data))
-        if export_format(out) is Feature.STATE_DICT:
+        elif export_format(out) is Feature.STATE_DICT:
             await self._state_dict(out)
         elif export_format(out) is Feature.ONNX:
             await self._onnx(out)

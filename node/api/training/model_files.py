@@ -5,7 +5,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from node.api.errors import InvalidArgument
-from node.api.shapes import Job
+from node.api.session import Session
+from node.api.shapes import Job, ModelVersion
 from node.app.folder.settings import Folder
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.buffers.mapped import read_or_map
@@ -54,6 +55,27 @@ def reject_missing_model(details: Job, model: str) -> NoReturn:
     raise InvalidArgument(
         Message.of("there is no model {model}; to list them: {lepton model list} {job}", model=model, job=job)
     )
+
+
+async def why_absent(session: Session, job: Job, version: ModelVersion, model: str) -> str:
+    """Say what to do about a job's model that is not in the member's folder."""
+    org = (await session.client.status())["org"]
+    if org in job["left_out"]:
+        return (
+            "this member left the job, and gets no later models; name an earlier round, such as "
+            f"{job['id'][:16]}/1, and restore it with lepton model restore if it is missing"
+        )
+    if org in job["participants"]:
+        return f"the model is not in the member's folder; restore it with: lepton model restore {model}"
+    reason = f"only a job's participants have its models, and this member took no part in job {job['id'][:16]}"
+    parent = {"job": version["job"], "training_round": version["training_round"]}
+    for result in await session.client.models(b""):
+        if result["parent"] != parent:
+            continue
+        for start in await session.client.models(bytes.fromhex(result["job"])):
+            if start["training_round"] == 0 and start["path"] is not None:
+                return f"{reason}; a later job starts from this model, so name it as {start['job'][:16]}/0"
+    return reason
 
 
 def copy_model(path: Path, out: Path) -> None:

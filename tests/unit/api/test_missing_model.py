@@ -17,7 +17,7 @@ JOB = bytes(32)
 async def test_a_member_that_left_is_not_told_to_restore_the_result(left_out, advice):
     client = SimpleNamespace(
         status=AsyncMock(return_value={"org": "west"}),
-        job=AsyncMock(return_value={"id": JOB.hex(), "left_out": left_out}),
+        job=AsyncMock(return_value={"id": JOB.hex(), "participants": ["west"], "left_out": left_out}),
         models=AsyncMock(return_value=[{"training_round": 9, "is_result": True, "path": None}]),
     )
     models = Models(SimpleNamespace(client=client, find=AsyncMock(return_value=JOB)))
