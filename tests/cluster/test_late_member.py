@@ -14,7 +14,8 @@ from tests.cluster.test_statistics import Network
 
 pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(600)]
 
-ROWS = {"east": 40, "north": 50, "south": 60, "west": 50}
+ROWS = dict.fromkeys(("east", "north", "south", "west"), 50)
+"""Equal counts, because a job rounds unequal weights."""
 LATE = "west"
 ROUNDS, STEPS, RATE = 6, 5, 0.1
 SCRIPT = f"""\
@@ -102,5 +103,4 @@ def test_rounds_close_without_a_late_member_and_job_show_names_it(net, tools, tm
     assert {record.candidates for record in records} == {("east", "north", "south")}
     net.run("east", "model", "export", job, "--out", tmp_path / "model.pt")
     expected = plain_fedavg(record.candidates for record in records)
-    # The job rounds the members' weights, by up to 0.4%.
-    np.testing.assert_allclose(torch.load(tmp_path / "model.pt")["weight"], expected, atol=1e-3)
+    np.testing.assert_allclose(torch.load(tmp_path / "model.pt")["weight"], expected, atol=1e-5)
