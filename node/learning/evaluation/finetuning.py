@@ -130,7 +130,7 @@ def _local_recipe(recipe: Recipe) -> Recipe:
     if "training" in recipe.family.inapplicable:
         return recipe
     training = recipe.training.model_copy(update={"proximal_mu": 0.0})
-    start = recipe.start and recipe.start.model_copy(update={"rounds": 0, "schedule_rounds": None})
+    start = recipe.start and recipe.start.model_copy(update={"rounds": 0, "schedule_rounds": None, "steps": None})
     return recipe.model_copy(update={"privacy": None, "training": training, "start": start})
 
 

@@ -7,8 +7,8 @@ from node.base.ml.ports import LearnerError
 from node.learning.spec.fields import Shapes
 
 MISFIT_ADVICE: Final = (
-    "A continued job cannot change which tensors are trained, or their shapes. Undo that change, or propose a new job, "
-    "whose script or program can load the weights from `lepton model export`."
+    "A continued job cannot change which tensors are trained, or their shapes. To make such a change, export the model "
+    "and propose a new job, whose script or program loads the exported weights."
 )
 _NAME_CHARACTERS_MAX: Final = 200
 

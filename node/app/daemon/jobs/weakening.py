@@ -83,9 +83,16 @@ def _publishes_scores(job: JobView) -> bool:
 def _groups(approved: JobView, job: JobView) -> Iterator[str]:
     """The protections of small groups, as in `waived_protections`."""
     try:
-        before, after = JobSpec.of(approved).recipe, JobSpec.of(job).recipe
+        after = JobSpec.of(job).recipe
     except LearnerError:
         return  # A job with an invalid recipe cannot be approved.
+    try:
+        before = JobSpec.of(approved).recipe
+    except LearnerError:
+        yield Message.note(
+            SENTENCE, "The approved recipe can no longer be read, so small groups may be less protected."
+        )
+        return
     if before.privacy is not None or after.privacy is not None:
         return  # Noise replaces these protections, and `_privacy` reports its loss.
     if has_small_batches(after) and not has_small_batches(before):

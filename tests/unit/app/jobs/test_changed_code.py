@@ -45,7 +45,7 @@ def trained(parameters):
     ids=["added or unfrozen", "removed or frozen", "reshaped"],
 )
 def test_a_tensor_that_no_longer_fits_is_named_with_the_way_to_a_new_job(parameters, misfit):
-    with pytest.raises(LearnerError, match=f"{misfit} .* new job.*`lepton model export`"):
+    with pytest.raises(LearnerError, match=f"{misfit} .* export the model and propose a new job"):
         require_same_layout(trained({"head": "float32[2]"}), trained(parameters))
 
 
