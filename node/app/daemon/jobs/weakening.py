@@ -90,7 +90,7 @@ def _groups(approved: JobView, job: JobView) -> Iterator[str]:
         before = JobSpec.of(approved).recipe
     except LearnerError:
         yield Message.note(
-            SENTENCE, "The approved recipe can no longer be read, so small groups may be less protected."
+            SENTENCE, "The approved recipe cannot be read, so small groups may be less protected."
         )
         return
     if before.privacy is not None or after.privacy is not None:
