@@ -99,8 +99,9 @@ async def test_a_newcomer_compares_the_result_with_the_model_that_it_started_fro
         old = await network.propose(job)
         await veteran.jobs.approve(old, network.files["m1"])
         await network.ended(old)
-        new = (await veteran.jobs.continue_from(old, participants=["m2"])).id
-        await network.cluster.until(lambda: all(len(one.up.backend.jobs(b"")) == 2 for one in network.cluster.running))
+        outcome = await veteran.jobs.continue_from(old, participants=["m2"])
+        new = outcome.id
+        await network.cluster.until_height(outcome.height)
         await network.approve(new)
         await network.ended(new)
         (unseen := tmp_path / "unseen.csv").write_text(HEADER + tree_rows(9, 150))

@@ -89,9 +89,7 @@ def _groups(approved: JobView, job: JobView) -> Iterator[str]:
     try:
         before = JobSpec.of(approved).recipe
     except LearnerError:
-        yield Message.note(
-            SENTENCE, "The approved recipe cannot be read, so small groups may be less protected."
-        )
+        yield Message.note(SENTENCE, "The approved recipe cannot be read, so small groups may be less protected.")
         return
     if before.privacy is not None or after.privacy is not None:
         return  # Noise replaces these protections, and `_privacy` reports its loss.
