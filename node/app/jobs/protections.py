@@ -53,7 +53,7 @@ SIXTEEN_BITS: Final = (
     "With 16-bit updates, the rounding noise in a sum can show how many members changed a parameter, such as a rare "
     "word's embedding, and sometimes which members."
 )
-ROTATED: Final = "With {bits}-bit updates, each round adds rounding noise of up to about a tenth of the average update."
+ROTATED: Final = "With {bits}-bit updates, each round adds rounding noise, usually under a tenth of the average update."
 MEASURED: Final = (
     "Every member of the network learns the total of the participants' largest changes (peaks) in each part of the "
     "model. If you alone train a part, that shows your peak within 25%. A job with bits = 32 sends no peaks."

@@ -16,7 +16,7 @@ ROUNDS_READ_MAX: Final = 200
 NOTES_MAX: Final = 10
 MISSED_CODE: Final = "rounds-missed"
 
-_ABSENT: Final = "it had not joined or rejoined the training"
+_ABSENT: Final = "it was offline, or not ready to train"
 """The ledger doesn't say why."""
 
 

@@ -69,7 +69,7 @@ async def test_a_failed_round_is_reported_and_only_its_member_has_the_error(tmp_
 
         assert notes(world)[0].startswith("m2 missed round 1, because")
         assert "This member missed round 1, because it could not train: Killed." in world.members["m2"].log
-        assert notes(world)[1] == "m2 missed rounds 2 to 3, because it had not joined or rejoined the training."
+        assert notes(world)[1] == "m2 missed rounds 2 to 3, because it was offline, or not ready to train."
         assert notes(world, offline={"m2"}) == notes(world), "being offline now doesn't explain a job that has ended"
         assert "Killed" not in str(notes(world))
 
