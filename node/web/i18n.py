@@ -4,6 +4,7 @@ import json
 from collections.abc import Container, Iterable, Sequence
 from functools import cache, partial
 from pathlib import Path
+from typing import Literal
 
 from starlette.requests import Request
 
@@ -14,6 +15,7 @@ from node.web.remedies import Control
 
 LANGUAGES = {"en": "English", "zh": "中文"}
 COOKIE = "lepton-language"
+CATALOGUES = Path(__file__).with_name("languages")
 
 
 class Translations:
@@ -21,8 +23,8 @@ class Translations:
 
     def __init__(self, language: str) -> None:
         self.language = language
-        self._texts = _catalogue(language, ".json")
-        self._templates = _catalogue(language, ".messages.json")
+        self._texts = catalogue(language, "texts")
+        self._templates = catalogue(language, "messages")
 
     def __call__(self, text: str, **facts: object) -> str:
         """Translate `text` and fill its placeholders from `facts`."""
@@ -76,15 +78,12 @@ def language_of(request: Request) -> str:
     return next((code for tag in wanted if (code := tag[:2].lower()) in LANGUAGES), "en")
 
 
+@cache
+def catalogue(language: str, kind: Literal["texts", "messages"]) -> dict[str, str]:
+    """A language's translations, from the files of all areas. English has none."""
+    files = sorted(CATALOGUES.glob(f"{language}/{kind}/*.json"))
+    return {key: text for file in files for key, text in json.loads(file.read_text("utf-8")).items()}
+
+
 def _template_of(message: Message) -> str:
     return "".join(f"{{{part.name}}}" if isinstance(part, Message) else part for part in message.parts)
-
-
-@cache
-def _catalogue(language: str, suffix: str) -> dict[str, str]:
-    if language == "en":
-        return {}
-    texts: dict[str, str] = json.loads(
-        Path(__file__).with_name("languages").joinpath(language + suffix).read_text("utf-8")
-    )
-    return texts

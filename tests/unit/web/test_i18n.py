@@ -3,6 +3,7 @@
 import ast
 import json
 import re
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -18,7 +19,7 @@ from node.engine.training.activities import ACTIVITIES
 from node.ledger.messages.endings import JOB_ENDINGS
 from node.tables import PersonColumn
 from node.web import charts, connection_failures, outcomes, remedies, sign_in
-from node.web.i18n import LANGUAGES, Translations
+from node.web.i18n import CATALOGUES, LANGUAGES, Translations, catalogue
 from tests.tools import inbox_items
 from tests.tools.message_templates import fields_in, templates
 
@@ -71,7 +72,7 @@ def english():
 
 @pytest.mark.parametrize("language", sorted(LANGUAGES.keys() - {"en"}))
 def test_every_text_is_translated_with_the_same_facts(language):
-    texts = json.loads((PLACE / "languages" / f"{language}.json").read_text("utf-8"))
+    texts = catalogue(language, "texts")
 
     missing = english() - texts.keys()
     other = [
@@ -80,6 +81,14 @@ def test_every_text_is_translated_with_the_same_facts(language):
 
     assert not missing
     assert not other
+
+
+@pytest.mark.parametrize("kind", ["texts", "messages"])
+def test_only_one_file_translates_each_text(kind):
+    files = CATALOGUES.glob(f"zh/{kind}/*.json")
+    keys = Counter(key for file in files for key, _ in json.loads(file.read_text("utf-8"), object_pairs_hook=list))
+
+    assert [key for key, count in keys.items() if count > 1] == []
 
 
 def test_the_recognized_messages_are_those_in_the_daemons_source():
@@ -97,7 +106,7 @@ def test_the_recognized_messages_are_those_in_the_daemons_source():
 
 
 def test_translations_have_the_fields_of_their_codes():
-    chinese = json.loads((PLACE / "languages/zh.messages.json").read_text("utf-8"))
+    chinese = catalogue("zh", "messages")
     declared = [*RECOGNIZED.items(), *((one.code, one.text) for one in templates())]
     required = {*RECOGNIZED, *(one.code for one in templates() if one.code and one.file.startswith(TRANSLATED))}
 
