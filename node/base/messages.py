@@ -24,7 +24,7 @@ RECOGNIZED_CHARACTERS_MAX: Final = 600
 SEVERITIES: Final[tuple[Severity, ...]] = ("error", "warning", "note")
 _WARNING_LABEL: Final = "WARNING: "
 SENTENCE: Final = "sentence"
-"""The code of a note that the dashboard translates by its English template, as it does the text of a page."""
+"""The name of a message without a code. The dashboard translates it by its template, as it does the text of a page."""
 _FORMATTER: Final = Formatter()
 _ARGUMENTS: Final = {
     "--contrast": "contrasts",
@@ -71,7 +71,7 @@ class Message(str):
     @classmethod
     def of(cls, template: str, /, **fields: object) -> str:
         """Fill in a format string, which must be a literal. It can mark a `{lepton command}` and an `{--option}`."""
-        return cls(*_fill(template, fields))
+        return cls(*_fill(template, fields), name=SENTENCE)
 
     @classmethod
     def error(cls, code: str, template: str, /, **fields: object) -> str:

@@ -4,7 +4,7 @@ import json
 from collections.abc import Container, Iterable, Sequence
 from functools import cache, partial
 from pathlib import Path
-from typing import Literal
+from typing import Literal, TypeGuard
 
 from starlette.requests import Request
 
@@ -32,7 +32,7 @@ class Translations:
         return translated.format_map(facts) if facts else translated
 
     def message(self, text: str, controls: Sequence[Control] = ()) -> str:
-        """Translate a `Message` by its code. Plain text and unknown codes stay in English.
+        """Translate a `Message` by its code, or else by its template. Plain text, such as a user's, stays as it is.
 
         A command-line option that the page offers as one of its `controls` is replaced by that control's label.
         """
@@ -46,14 +46,20 @@ class Translations:
             if remedy == Remedy(control.argument, control.text):
                 label = self(control.label, column=control.column, value=control.value)
                 return f"“{label.rstrip('.。')}”"
-        template = self._texts.get(_template_of(part)) if part.name == SENTENCE else self._templates.get(part.name)
-        if template is None or part.kind not in SEVERITIES:
+        if (template := self._translation_of(part)) is None:
             return None
-        fields = {name: self.message(value, controls) for name, value in part.fields.items()}
+        fields = {field.name: self.message(field, controls) for field in part.parts if _is_field(field)}
         try:
             return template.format_map(fields)
         except KeyError:
             return None  # The message was shortened, or another release stored it with other fields.
+
+    def _translation_of(self, part: Message) -> str | None:
+        if part.kind in SEVERITIES:
+            return self._templates.get(part.name)
+        if (part.kind, part.name) == ("text", SENTENCE):
+            return self._texts.get("".join(map(_as_in_template, part.parts)))
+        return None
 
     def some_of(self, names: Iterable[str], first: Container[str] = ()) -> str:
         """A list of members, which is shortened if it is long."""
@@ -80,10 +86,18 @@ def language_of(request: Request) -> str:
 
 @cache
 def catalogue(language: str, kind: Literal["texts", "messages"]) -> dict[str, str]:
-    """A language's translations, from the files of all areas. English has none."""
+    """A language's translations, from the files of all areas. English has only rewordings of a terminal's advice."""
     files = sorted(CATALOGUES.glob(f"{language}/{kind}/*.json"))
     return {key: text for file in files for key, text in json.loads(file.read_text("utf-8")).items()}
 
 
-def _template_of(message: Message) -> str:
-    return "".join(f"{{{part.name}}}" if isinstance(part, Message) else part for part in message.parts)
+def _is_field(part: str) -> TypeGuard[Message]:
+    return isinstance(part, Message) and part.kind == "field"
+
+
+def _as_in_template(part: str) -> str:
+    if _is_field(part):
+        return f"{{{part.name}}}"
+    if isinstance(part, Message):
+        return f"{{{part}}}"  # A command or an option.
+    return part

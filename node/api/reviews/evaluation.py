@@ -3,7 +3,7 @@
 from node.api.reviews.summary import Answers
 from node.api.shapes import Job
 from node.app.jobs import evaluation_text as text
-from node.base.messages import SENTENCE, Message
+from node.base.messages import Message
 from node.learning.spec.job import JobSpec
 
 
@@ -11,7 +11,7 @@ def evaluation_answers(job: Job, spec: JobSpec, columns: str) -> Answers:
     """`columns` says which columns are read."""
 
     def filled(*sentences: str) -> list[str]:
-        return [Message.note(SENTENCE, sentence, **text.text_values(job)) for sentence in sentences]
+        return [Message.of(sentence, **text.text_values(job)) for sentence in sentences]
 
     risks = [text.RISK, text.RISK_PROGRAM] if spec.claims_program else [text.RISK]
     if spec.claims_program and job["aggregation"]["secure"]:

@@ -15,7 +15,7 @@ from node.api.training.files import NOTABLE_DOWNLOAD_BYTES_MIN
 from node.app.authoring.files.about_table import about_rows
 from node.app.jobs import evaluation_text, protections
 from node.app.jobs.terms import applicable_terms, constraint_rows, describe_terms, series_rows
-from node.base.messages import SENTENCE, Message, has_code
+from node.base.messages import Message, has_code
 from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
@@ -56,12 +56,12 @@ def job_review(
     if spec.program is not None and sum(spec.program.shared.values()) >= NOTABLE_DOWNLOAD_BYTES_MIN:
         template = "Approving downloads up to {size} of extra files from {proposer}."
         size = filesize.decimal(sum(spec.program.shared.values()))
-        warnings.append(Message.note(SENTENCE, template, size=size, proposer=job["proposer"]))
+        warnings.append(Message.of(template, size=size, proposer=job["proposer"]))
     if spec.site_arguments:
         template = "Each participant may set these arguments of the script for its own site: {arguments}."
-        warnings.append(Message.note(SENTENCE, template, arguments=describe_declared(spec.site_arguments)))
+        warnings.append(Message.of(template, arguments=describe_declared(spec.site_arguments)))
     for line in protections.describe(job):
-        sentences = {text: Message.note(SENTENCE, text, **line.values) for text in line.sentences}
+        sentences = {text: Message.of(text, **line.values) for text in line.sentences}
         warnings += _protection_findings(sentences)
         details.append((protections.TOPICS[line.topic], Message(" ").join(sentences.values())))
     details += [*describe_terms(job), *series_rows(spec), *constraint_rows(spec)]
@@ -135,7 +135,7 @@ def _seen(job: Job) -> Iterator[str]:
             metrics=", ".join(job["pooled_metrics"]),
         )
         if JobSpec.from_json(job["recipe"]).claims_program:
-            yield Message.note(SENTENCE, evaluation_text.RISK_RATIO)
+            yield Message.of(evaluation_text.RISK_RATIO)
     elif JobSpec.from_json(job["recipe"]).holds_out and not job["privacy"] and not job.get("boosting"):
         yield Message.note("review-scores-seen", "All members permanently see your row count and validation scores.")
     else:

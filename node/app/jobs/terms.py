@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from node.app.text.member_lists import LISTED_MAX
-from node.base.messages import SENTENCE, Message
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.edge.rpc import shapes
 from node.learning.spec.history_text import series_settings
@@ -152,7 +152,7 @@ def site_argument_notes(choices: Sequence[str]) -> list[str]:
     """A note with this member's values, if it has set any."""
     if not choices:
         return []
-    return [Message.note(SENTENCE, "At your site, the script runs with {arguments}.", arguments=" ".join(choices))]
+    return [Message.of("At your site, the script runs with {arguments}.", arguments=" ".join(choices))]
 
 
 def sharing_members(job: Mapping[str, Any]) -> list[str]:

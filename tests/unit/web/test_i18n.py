@@ -127,6 +127,16 @@ def test_a_message_is_translated_by_its_code_whatever_its_wording():
     assert "{0.x}" in chinese.message(recognize("receiving from {0.x}", ACTIVITIES))
 
 
+def test_a_message_without_a_code_is_translated_by_its_template_but_its_values_are_not():
+    message = Message.of("At your site, the script runs with {arguments}.", arguments="Cancel")
+
+    chinese = Translations("zh").message(message)
+
+    assert "site" not in chinese
+    assert "Cancel" in chinese
+    assert Translations("zh").message(Message(", ").join(["Cancel"])) == "Cancel"
+
+
 def test_warnings_about_repeating_ids_keep_no_english_fragment():
     column = PersonColumn("mrn", 120, 480, 0)
     warnings = [*person_notes(column, 5), *person_notes(column, 5, is_exact=True), *unit_notes(column)]

@@ -12,7 +12,7 @@ from node.app.daemon.jobs.weakening import weakened_protections
 from node.app.folder.program_files import stored_source
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
-from node.base.messages import SENTENCE, Message, has_code
+from node.base.messages import Message, has_code
 from node.base.ports import StateReader
 from node.base.text import unsafe_character
 from node.edge.rpc.change_shapes import JobChanges
@@ -56,13 +56,13 @@ def _compare(changes: JobChanges, folder: Folder, ancestor: Ancestor, job: JobVi
     since = ancestor.id.hex()[:16]
     if approved is None:
         cause = "The ledger shows other terms than your permit has, so a quorum may have forged its state."
-        changes["warnings"].append(_not_comparable(since, Message.note(SENTENCE, cause)))
+        changes["warnings"].append(_not_comparable(since, Message.of(cause)))
         return
     terms = changed_terms(approved, job)
     changes["terms"] = terms[:TERMS_SHOWN_MAX]
     if len(terms) > TERMS_SHOWN_MAX:
         template = "{count} more settings have changed. Read the whole recipe."
-        changes["omitted"].append(Message.note(SENTENCE, template, count=len(terms) - TERMS_SHOWN_MAX))
+        changes["omitted"].append(Message.of(template, count=len(terms) - TERMS_SHOWN_MAX))
     if weakened := weakened_protections(approved, job):
         finding = Message.finding(
             "protection-weakened",
@@ -90,17 +90,17 @@ def _compare_code(changes: JobChanges, folder: Folder, approved: JobView, job: J
     before, after = _source(folder, approved), _source(folder, job)
     if after is None:
         # An approval needs the allowed program, so it never ends here.
-        changes["omitted"].append(Message.note(SENTENCE, "The code has changed, but has not been downloaded yet."))
+        changes["omitted"].append(Message.of("The code has changed, but has not been downloaded yet."))
         return
     if before is None:
         cause = "This member no longer has the code that you approved."
-        changes["warnings"].append(_not_comparable(since, Message.note(SENTENCE, cause)))
+        changes["warnings"].append(_not_comparable(since, Message.of(cause)))
         return
     diff = code_diff(before, after)
     changes["code"] = diff.text
     if not diff.is_complete:
         template = "The changes to the code are too long to show in full. Read the whole program."
-        changes["omitted"].append(Message.note(SENTENCE, template))
+        changes["omitted"].append(Message.of(template))
     if JobSpec.of(approved).family.is_resident and (names := _no_longer_local(before, after, JobSpec.of(job))):
         finding = Message.finding(
             "local-tensors-sent",

@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator
 
 from node.app.text.keep_until import last_day
-from node.base.messages import SENTENCE, Message
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
@@ -27,14 +27,14 @@ def weakened_protections(approved: JobView, job: JobView) -> list[str]:
 
 def _aggregation(approved: JobView, job: JobView) -> Iterator[str]:
     if approved.options.aggregation.secure and not job.options.aggregation.secure:
-        yield Message.note(SENTENCE, "Updates are no longer masked.")
+        yield Message.of("Updates are no longer masked.")
     if job.terms.minimum < approved.terms.minimum:
         template = "The minimum of contributors falls from {before} to {after}."
-        yield Message.note(SENTENCE, template, before=approved.terms.minimum, after=job.terms.minimum)
+        yield Message.of(template, before=approved.terms.minimum, after=job.terms.minimum)
     if approved.options.aggregation.is_robust and not job.options.aggregation.is_robust:
-        yield Message.note(SENTENCE, "Aggregation is no longer robust.")
+        yield Message.of("Aggregation is no longer robust.")
     elif job.options.aggregation.max_byzantine < approved.options.aggregation.max_byzantine:
-        yield Message.note(SENTENCE, "The robust rule tolerates fewer malicious participants.")
+        yield Message.of("The robust rule tolerates fewer malicious participants.")
 
 
 def _masked_sums(approved: JobView, job: JobView) -> Iterator[str]:
@@ -43,36 +43,36 @@ def _masked_sums(approved: JobView, job: JobView) -> Iterator[str]:
     if not (before.secure and after.secure) or job.options.privacy_cost is not None:
         return
     if job.terms.weight_cap_permille > approved.terms.weight_cap_permille:
-        yield Message.note(SENTENCE, "One member's update can make up more of a masked sum.")
+        yield Message.of("One member's update can make up more of a masked sum.")
     if after.has_scales and not before.has_scales:
-        yield Message.note(SENTENCE, "Narrow updates publish the total of the participants' largest changes.")
+        yield Message.of("Narrow updates publish the total of the participants' largest changes.")
 
 
 def _privacy(approved: JobView, job: JobView) -> Iterator[str]:
     if approved.options.privacy_cost is None:
         return
     if job.options.privacy_cost is None:
-        yield Message.note(SENTENCE, "Differential privacy is off.")
+        yield Message.of("Differential privacy is off.")
         return
     # The cost covers ε and δ, so a larger δ cannot make up for a smaller ε.
     if job.options.privacy_cost > approved.options.privacy_cost:
-        yield Message.note(SENTENCE, "Its ε and δ give a weaker guarantee.")
+        yield Message.of("Its ε and δ give a weaker guarantee.")
     if approved.privacy_unit not in (None, job.privacy_unit):
-        yield Message.note(SENTENCE, "Differential privacy no longer has the same unit.")
+        yield Message.of("Differential privacy no longer has the same unit.")
 
 
 def _disclosure(approved: JobView, job: JobView) -> Iterator[str]:
     before, after = JobSpec.of(approved), JobSpec.of(job)
     if _publishes_scores(job) and not _publishes_scores(approved):
-        yield Message.note(SENTENCE, "Each participant's validation score is published.")
+        yield Message.of("Each participant's validation score is published.")
     if after.is_reproducible and not before.is_reproducible and job.options.privacy_cost is None:
-        yield Message.note(SENTENCE, "The program's random seeds are public.")
+        yield Message.of("The program's random seeds are public.")
     if after.computes_sums:
-        yield Message.note(SENTENCE, "The job asks for new exact sums over your rows.")
+        yield Message.of("The job asks for new exact sums over your rows.")
     until_ms = keep_until_of(approved.options.about)
     new_until_ms = keep_until_of(job.options.about)
     if until_ms is not None and (new_until_ms is None or new_until_ms > until_ms):
-        yield Message.note(SENTENCE, "The model is kept beyond {date}.", date=last_day(approved.options.about))
+        yield Message.of("The model is kept beyond {date}.", date=last_day(approved.options.about))
 
 
 def _publishes_scores(job: JobView) -> bool:
@@ -89,18 +89,18 @@ def _groups(approved: JobView, job: JobView) -> Iterator[str]:
     try:
         before = JobSpec.of(approved).recipe
     except LearnerError:
-        yield Message.note(SENTENCE, "The approved recipe cannot be read, so small groups may be less protected.")
+        yield Message.of("The approved recipe cannot be read, so small groups may be less protected.")
         return
     if before.privacy is not None or after.privacy is not None:
         return  # Noise replaces these protections, and `_privacy` reports its loss.
     if has_small_batches(after) and not has_small_batches(before):
-        yield Message.note(SENTENCE, "A batch can be so small that one example dominates it.")
+        yield Message.of("A batch can be so small that one example dominates it.")
     if _fewest_rows(after) < _fewest_rows(before):
-        yield Message.note(SENTENCE, "An update can come from fewer rows, and reveal a rare category among them.")
+        yield Message.of("An update can come from fewer rows, and reveal a rare category among them.")
     if _trains_on_rare_labels(after) and not _trains_on_rare_labels(before):
-        yield Message.note(SENTENCE, "Rare classes or events are no longer excluded from training.")
+        yield Message.of("Rare classes or events are no longer excluded from training.")
     if after.weight not in (None, before.weight):
-        yield Message.note(SENTENCE, "A new column of sample weights can let a few rows dominate an update.")
+        yield Message.of("A new column of sample weights can let a few rows dominate an update.")
 
 
 def _fewest_rows(recipe: Recipe) -> float:
