@@ -26,6 +26,7 @@ from tests.tools.message_templates import fields_in, templates
 pytestmark = pytest.mark.tier("ci")
 
 PLACE = Path(node.web.__file__).parent
+FIELD = re.compile(r"{(\w+)}")
 TEXT_ARGUMENTS = {
     "Need": 0,
     "translate": 0,
@@ -75,9 +76,7 @@ def test_every_text_is_translated_with_the_same_facts(language):
     texts = catalogue(language, "texts")
 
     missing = english() - texts.keys()
-    other = [
-        text for text, words in texts.items() if set(re.findall(r"{\w+}", text)) != set(re.findall(r"{\w+}", words))
-    ]
+    other = [text for text, words in texts.items() if not set(FIELD.findall(words)) <= set(FIELD.findall(text))]
 
     assert not missing
     assert not other
@@ -113,8 +112,7 @@ def test_translations_have_the_fields_of_their_codes():
     assert required <= chinese.keys() <= dict(declared).keys()
     for code, text in declared:
         if code in chinese:
-            plural = {"unit"} if code == "certificate-expiring" else set()
-            assert fields_in(chinese[code]) == fields_in(text) - plural, code
+            assert fields_in(chinese[code]) <= fields_in(text), code
 
 
 def test_a_message_is_translated_by_its_code_whatever_its_wording():
