@@ -87,6 +87,14 @@ def allows(roles: Collection[Role], action: str, *, is_assigned: bool = False) -
     return not permitted.isdisjoint(roles)
 
 
+def roles_for(action: str) -> list[str]:
+    """The roles that have an action, to tell a user whom to ask."""
+    roles: list[str] = [role for role in ROLES if allows((role,), action)]
+    if "analyst" not in roles and allows(("analyst",), action, is_assigned=True):
+        roles.insert(0, "assigned analyst")
+    return roles
+
+
 def require_role(request: Request, action: str) -> User:
     """Only the first step of `require`, for the guard, which does not know the arguments. Raises `Forbidden`."""
     user: User | None = request.state.user
