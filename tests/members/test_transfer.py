@@ -175,8 +175,10 @@ async def test_broken_resumed_after_a_restart_of_both_and_stopped_when_it_is_rev
     [("by its expiry", "has expired"), ("by the owner", "m1 withdrew"), ("by another", "m2 withdrew")],
 )
 async def test_the_end_of_an_agreement_stops_what_is_under_way_at_owner_and_holder(
-    ended: str, words: str, tmp_path: Path
+    ended: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The owner would also revoke the grant, a block later. The end of the agreement must be enough.
+    monkeypatch.setattr("node.app.daemon.consent.follower.revocations", lambda *_: ())
     wires = Wires()
     async with Cluster(3, network="memory", refuses=wires.refuses) as cluster:
         await add(cluster, tmp_path)
