@@ -64,16 +64,27 @@ class Applicants:
         and its keys may have been lost or stolen.
         """
         make_private_folder(self._folder)
-        name = f"{card.body.org}-{hashlib.sha256(card.body.organisation_key).hexdigest()[:16]}"
-        # Older versions wrote names without the network.
-        for path in (self._folder / f"{name}.json", *self._folder.glob(f"{name}@*.json")):
+        for path in self._files_of(card):
             with suppress(FileError):
                 if (newest := read_card(path).body.sequence) > card.body.sequence:
                     raise JoinRefused(f"the newer card {newest} of {card.body.org} has already been received")
-        write_card(self._folder / f"{name}@{network.replace('/', '-')}.json", card)
+        write_card(self._folder / f"{_name(card)}@{network.replace('/', '-')}.json", card)
         files = sorted(self._folder.glob("*.json"), key=lambda path: (path.stat().st_mtime_ns, path.name))
         for path in select_evictions(files, _network, each_max=APPLICANTS_PER_NETWORK_MAX, all_max=APPLICANTS_MAX):
             path.unlink(missing_ok=True)
+
+    def forget(self, card: Card) -> None:
+        """Delete all requests with this card's name and organisation key. Raises `OSError`."""
+        for path in self._files_of(card):
+            path.unlink(missing_ok=True)
+
+    def _files_of(self, card: Card) -> list[Path]:
+        # Older versions wrote names without the network.
+        return [self._folder / f"{_name(card)}.json", *self._folder.glob(f"{_name(card)}@*.json")]
+
+
+def _name(card: Card) -> str:
+    return f"{card.body.org}-{hashlib.sha256(card.body.organisation_key).hexdigest()[:16]}"
 
 
 def _network(path: Path) -> str:

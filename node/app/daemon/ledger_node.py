@@ -22,11 +22,13 @@ from node.app.consent.lifecycle.seen_terms import SeenTerms
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
+from node.app.daemon.applicants import Applicants
 from node.app.daemon.auditor import Auditor
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.joining.admission import Admission
 from node.app.daemon.joining.download import Download
+from node.app.daemon.joining.former_applicants import FormerApplicants
 from node.app.daemon.joining.new_address import NewAddress
 from node.app.daemon.joining.roster import RosterReport
 from node.app.daemon.key_reload import Renewal
@@ -305,7 +307,8 @@ class LedgerNode(ABC):
         self._recheck()
         roster = RosterReport(self.org, self.chain, self.store, self.admission, self._is_behind)
         new_address = NewAddress(self.org, self._folder, self.engine.replica, self.submitter.tell)
-        self._joining: tuple[Capability, ...] = (self._checkpoint_sync, self.admission, roster, new_address)
+        former = FormerApplicants(Applicants(self._folder.applicants), self.store)
+        self._joining: tuple[Capability, ...] = (self._checkpoint_sync, self.admission, roster, new_address, former)
 
     def _assemble_sync(self, clock: Clock) -> None:
         snapshot_store, settings = SnapshotFiles(self._folder.snapshots), self._settings.snapshots
