@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from node.app.text.member_lists import some_of
+from node.app.text.presence import presence_of, why_shut_out
 from node.cli.basics import print_table, print_text, sanitize
 from node.edge.rpc.shapes import Status
 
@@ -47,44 +48,28 @@ def print_status(
         print_table("", ["", ""], rows)
 
 
-def voters_of(status: Status) -> list[str]:
-    """The voting members. Empty while this member catches up, because they may have changed since."""
-    if "agreement" not in status:
-        # A remote user gets only the peers, which may include candidates.
-        return [status["org"], *(peer["org"] for peer in status["peers"])]
-    consensus = status["agreement"]
-    if consensus is None or status.get("admission") or status.get("download"):
-        return []
-    if status["silent_because"] is not None and consensus["height"] <= status["height"]:
-        return []
-    return list(consensus["members"])
-
-
 def _presence(status: Status) -> str:
     if status.get("admission"):
         return "Not admitted yet."
-    voters = voters_of(status)
-    if not voters:
+    if why := why_shut_out(status):
+        return why
+    presence = presence_of(status)
+    if presence is None:
         return "Catching up."
-    # Two members that accept no connections reach each other only through a third.
-    online = {peer["org"] for peer in status["peers"] if peer["connected"] or peer.get("linked_with")}
-    online.add(status["org"])
-    presence = f"{len(online.intersection(voters))} of {len(voters)} online."
-    return presence if status["org"] in voters else f"{presence} You are not a voting member."
+    online = f"{len(presence.online)} of {len(presence.voters)} online."
+    return online if status["org"] in presence.voters else f"{online} You are not a voting member."
 
 
 def _peer_lines(status: Status, advice: str) -> list[str]:
-    voters = voters_of(status)
-    if not voters:
+    presence = presence_of(status)
+    if presence is None or why_shut_out(status):
         return []
     heights = {peer["org"]: peer["height"] for peer in status["peers"] if peer["connected"]}
     lines = []
-    missing = [org for org in voters if org not in heights and org != status["org"]]
-    if missing:
-        lines.append(f"Not connected to: {some_of(missing)}. {advice}")
-    consensus = status.get("agreement")
-    if consensus is not None and len(voters) - len(missing) < consensus["quorum"]:
-        lines.append(f"No quorum: approvals, votes and training need {consensus['quorum']} connected members.")
+    if presence.missing:
+        lines.append(f"Not connected to: {some_of(presence.missing)}. {advice}")
+    if presence.lacks_quorum:
+        lines.append(f"No quorum: approvals, votes and training need {presence.quorum} connected members.")
     lowest = status["height"] - LAG_BLOCKS_MAX
     if behind := [org for org, height in heights.items() if height is not None and height < lowest]:
         lines.append(f"Still catching up: {some_of(behind)}.")

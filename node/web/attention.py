@@ -6,6 +6,8 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.shapes import HealthFinding, InboxEntry, Status
+from node.base.messages import Message
+from node.web.i18n import Translations
 from node.web.sessions import may
 
 
@@ -19,15 +21,22 @@ class Need:
     link: str = ""
     """The page on which to act, or empty if there is none."""
 
+    def shown(self, translate: Translations) -> str:
+        """The sentence in the page's language."""
+        facts = {name: translate.message(str(fact)) for name, fact in self.facts.items()}
+        return translate(self.text, **facts)
+
 
 def warnings(status: Status, *, with_details: bool) -> list[Need]:
     """The daemon's warnings. The details of a training error may quote the member's data."""
     errors = [status["silent_because"], status["unfit_because"], status.get("permits_error"), *status["warnings"]]
-    errors += [f"Pending on the ledger, and in force here: {each['what']}." for each in status.get("withdrawals", ())]
+    for withdrawal in status.get("withdrawals", ()):
+        errors.append(Message.of("Pending on the ledger, and in force here: {what}.", what=withdrawal["what"]))
     if paused := status.get("paused_because"):
-        errors.append(f"All use of data is paused: {paused.removesuffix('.')}.")
+        errors.append(Message.of("All use of data is paused: {why}", why=paused))
     for name, why in status.get("paused_data", {}).items():
-        errors.append(why if with_details else f"{name} is paused. This member's operator can see why.")
+        undetailed = Message.of("{name} is paused. This member's operator can see why.", name=name)
+        errors.append(why if with_details else undetailed)
     items = [Need("{trouble}", {"trouble": error}) for error in errors if error]
     items += [Need("{trouble}", {"trouble": notice["what"]}) for notice in status.get("purge_notices", ())]
     if status["trouble"] and with_details:

@@ -8,6 +8,8 @@ from node.api import Member
 from node.api.shapes import Membership
 from node.app.daemon.applicants import not_admitted
 from node.app.daemon.joining.invites import code_of
+from node.app.text.motions import motion_key, motion_text
+from node.app.text.presence import why_shut_out
 from node.web.pages import PageData
 from node.web.sessions import may
 
@@ -16,7 +18,16 @@ async def members(member: Member, request: Request) -> PageData:
     """The page `/members`."""
     network, status = await asyncio.gather(member.network.members(), member.status())
     waiting = await applicants(member, network) if may(request, "network.admit") else []
-    facts = {"network": network, "org": status["org"], "applicants": waiting, "roster": status.get("roster")}
+    shut_out = why_shut_out(status)
+    facts = {
+        "network": network,
+        "org": status["org"],
+        "shut_out": shut_out,
+        "can_vote": not shut_out and any(one["org"] == status["org"] and one["votes"] for one in network["members"]),
+        "motions": [{**one, "text": motion_text(one), "key": motion_key(one)} for one in network["motions"]],
+        "applicants": waiting,
+        "roster": status.get("roster"),
+    }
     return PageData("members.html", "Members", facts)
 
 

@@ -8,6 +8,7 @@ from starlette.requests import Request
 from node.api import Member
 from node.api.shapes import JobSummary, Membership, Status
 from node.app.text.member_lists import offline_members
+from node.app.text.presence import presence_of, why_shut_out
 from node.web.attention import decisions, self_check, warnings
 from node.web.connection_failures import connection_failure
 from node.web.i18n import Translations, language_of
@@ -41,7 +42,8 @@ async def now(member: Member, request: Request) -> PageData:
         status["org"],
         {
             "status": status,
-            "linked": _linked(status),
+            "shut_out": why_shut_out(status),
+            "presence": presence_of(status),
             "needs": attention,
             "jobs": running,
             "timings": await read_timings(request.app.state.folder, [job["id"] for job in running]),
@@ -65,20 +67,11 @@ async def _result(member: Member, request: Request, job: JobSummary) -> dict[str
     return {"job": job, "score": result_score(details, Translations(language_of(request)))}
 
 
-def _linked(status: Status) -> dict[str, int] | None:
-    """The number of members, the number online, and the quorum. None until consensus has started."""
-    agreement = status["agreement"]
-    if agreement is None:
-        return None
-    present = {peer["org"] for peer in status["peers"] if peer["connected"]} | {status["org"]}
-    members = set(agreement["members"])
-    return {"members": len(members), "present": len(present & members), "quorum": agreement["quorum"]}
-
-
 def _members(status: Status, network: Membership) -> list[dict[str, Any]]:
-    """Each organisation's membership status and its connection to this member. Offline members come first."""
+    """Each organisation's state and its connection to this member. Offline members come first."""
     peers = {peer["org"]: peer for peer in status["peers"]}
     offline = offline_members(status)
+    current = [member for member in network["members"] if member["state"] != "removed"]
     return [
         {
             "org": member["org"],
@@ -88,5 +81,5 @@ def _members(status: Status, network: Membership) -> list[dict[str, Any]]:
             "failure": connection_failure(peers[member["org"]].get("failure")) if member["org"] in peers else "",
             "doing": status["progress"].get(member["org"], ""),
         }
-        for member in sorted(network["members"], key=lambda member: member["org"] not in offline)
+        for member in sorted(current, key=lambda member: member["org"] not in offline)
     ]

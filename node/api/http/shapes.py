@@ -26,7 +26,7 @@ _STUDY_SUMMARY = (
 )
 FIELDS: dict[type, str] = {
     shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round "
-    "purge_notices findings problems",
+    "purge_notices findings problems standing",
     shapes.Peer: "org connected height",
     shapes.StudySummary: _STUDY_SUMMARY,
     shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without comparisons omitted changes_only_data",

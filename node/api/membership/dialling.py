@@ -7,6 +7,7 @@ from pathlib import Path
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import read_settings
 from node.base.addresses import is_address
+from node.base.messages import Message
 from node.base.ports import LinkError
 from node.base.types import Card
 from node.edge.transport import Router
@@ -29,13 +30,15 @@ async def dial_applicant(root: Path, card: Card, outbound_only: Collection[str])
 
 
 def _outbound_only_note(org: str, outbound_only: Collection[str]) -> str:
-    note = f"{org} publishes no address, so it only dials out."
-    if others := sorted(set(outbound_only) - {org}):
-        note += (
-            f" It cannot connect to {' or '.join(others)} for the same reason, so the network tolerates fewer "
-            "failures, or stops. See docs/deploy.md#if-you-cannot-accept-connections"
-        )
-    return note
+    others = sorted(set(outbound_only) - {org})
+    if not others:
+        return Message.of("{org} publishes no address, so it only dials out.", org=org)
+    return Message.of(
+        "{org} publishes no address, so it only dials out. It cannot connect to {others} for the same reason, so the "
+        "network tolerates fewer failures, or stops. See docs/deploy.md#if-you-cannot-accept-connections",
+        org=org,
+        others=" or ".join(others),
+    )
 
 
 async def _dial(router: Router, address: str, card: Card) -> str:
@@ -45,10 +48,16 @@ async def _dial(router: Router, address: str, card: Card) -> str:
         async with asyncio.timeout(2 * DIAL_S):
             certificate = await presented_certificate(router, address, DIAL_S)
     except (LinkError, TimeoutError) as error:
-        reason = str(error) or "timed out"
-        return (
-            f"{org} doesn't answer at {address}: {reason}. If its daemon runs, ask its operator to run lepton doctor."
+        return Message.of(
+            "{org} doesn't answer at {address}: {reason}. If its daemon runs, ask its operator to run lepton doctor.",
+            org=org,
+            address=address,
+            reason=str(error) or "timed out",
         )
     if certificate != card.body.tls_certificate:
-        return f"Another server than {org} answers at {address}. Ask its operator to run lepton doctor."
-    return f"{org} answers at {address}."
+        return Message.of(
+            "Another server than {org} answers at {address}. Ask its operator to run lepton doctor.",
+            org=org,
+            address=address,
+        )
+    return Message.of("{org} answers at {address}.", org=org, address=address)

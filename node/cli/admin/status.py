@@ -7,6 +7,7 @@ from rich.table import Table
 
 from node.app.admin.daemon_status import DaemonInfo, PeerInfo, daemon_info
 from node.app.jobs.progress import pooled_losses
+from node.app.text.presence import presence_of
 from node.app.text.units import counted
 from node.base.messages import Message, is_detail
 from node.cli.basics import Json, console, print_json, progress_lines, sanitize, suggest
@@ -14,7 +15,7 @@ from node.cli.daemon import call_daemon, remote_status
 from node.cli.findings import finding_rows
 from node.cli.inbox import inbox_rows
 from node.cli.jobs.status import NOT_AN_OUTAGE
-from node.cli.status_summary import LAG_BLOCKS_MAX, Row, print_status, voters_of
+from node.cli.status_summary import LAG_BLOCKS_MAX, Row, print_status
 from node.cli.verbose import is_verbose
 from node.edge.rpc import OperatorClient
 from node.edge.rpc.shapes import Status
@@ -132,7 +133,7 @@ def _ledger_rows(status: Status, daemon: DaemonInfo) -> list[Row]:
         ("protocol", f"version {status['protocol']}"),
     ]
     consensus = daemon.agreement
-    if consensus is not None and voters_of(status):
+    if consensus is not None and presence_of(status) is not None:
         rows.append(("quorum", f"{consensus.quorum} of {len(consensus.members)} members"))
         activity = (
             f"height {consensus.height:,}, round {consensus.round}, proposer {consensus.proposer}"

@@ -14,6 +14,8 @@ from node.api.network import Vote
 from node.api.shapes import Membership, Motion, Roster, Status
 from node.app.daemon.joining.invites import ROSTER_FORMAT
 from node.app.folder.settings import Folder
+from node.app.text.motions import motion_key, motion_text
+from node.app.text.presence import why_shut_out
 from node.app.text.units import counted
 from node.base.messages import Message
 from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_note, print_table, print_text
@@ -281,7 +283,7 @@ def members(context: typer.Context, json: Json = False) -> None:
     if json:
         print_json({**membership, "roster": status.get("roster")})
         return
-    if waiting := status.get("admission") or status.get("download"):
+    if waiting := status.get("admission") or status.get("download") or why_shut_out(status):
         print_note(f"{waiting} This list may be out of date.")
     _print_members(membership)
     if contacts := [(m["org"], m["contact"]) for m in membership["members"] if m.get("contact")]:
@@ -372,12 +374,10 @@ def _print_motions(membership: Membership) -> None:
 
 
 def _describe_motion(motion: Motion) -> str:
-    """Summarize a motion. Includes the key, because anyone can create a card with another organisation's name."""
-    about = motion["about"]
-    if "protocol" in about:
-        return f"upgrade to protocol version {about['protocol']}"
-    key = about["card"]["organisation_key"] if "card" in about else about.get("key")
-    summary = f"{motion['kind']} {motion['org'] or about['cel_version']}" + ("" if key is None else f", key {key[:16]}")
+    """Summarize a motion, with what identifies its subject."""
+    summary = motion_text(motion)
+    if (key := motion_key(motion)) is not None:
+        summary = f"{summary}, key {key[:16]}"
     return f"{summary}, verification code {code}" if (code := motion.get("code")) else summary
 
 

@@ -168,6 +168,8 @@ class CapabilityStatus(TypedDict):
     """What this organisation waits for, until the members admit it."""
     download: NotRequired[str | None]
     """How far a newcomer or a returning member has come with the download of the ledger."""
+    standing: NotRequired[str | None]
+    """candidate, member, suspended or removed, by this member's own ledger; None before its admission."""
     roster: NotRequired[Roster | None]
     """None unless the ledger has this member's admission."""
 

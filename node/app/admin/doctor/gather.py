@@ -33,6 +33,7 @@ from node.app.admin.integrity.stores import STATE_ERRORS
 from node.app.consent.datasets.lost_data import LostData, lost_data
 from node.app.consent.lifecycle.retirement import RetiredChain
 from node.app.daemon.queries.grants import exposures
+from node.app.daemon.queries.membership import standing_of
 from node.app.folder.formats import newer_files
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings
 from node.app.folder.stored_keys import has_keys_of, read_stored_keys
@@ -229,7 +230,7 @@ def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:
         head_time_ms=head.time_ms,
         heartbeat_ms=parameters.heartbeat_ms,
         time_tolerance_ms=parameters.time_tolerance_ms,
-        standing=accepted_status(members, org),
+        standing=standing_of(members, org),
         votes=org in quorums.next.keys,
         card_sequence=None if card is None else card.body.sequence,
         node_key=key.hex() if (key := quorums.next.keys.get(org)) is not None else None,
@@ -282,20 +283,6 @@ def _has_keys(folder: Folder, reader: SqliteReader, org: OrgId) -> bool:
     except FileError:
         # Other checks report the missing or damaged file.
         return False
-
-
-def accepted_status(members: View, org: OrgId) -> str | None:
-    """The organisation's status, including accepted changes that have not taken effect yet.
-
-    Peers disconnect a suspended member before it receives the block in which its suspension takes effect.
-    """
-    departures = (
-        queued.change for _, queued in membership.queue(members) if isinstance(queued.change, membership.Departure)
-    )
-    accepted = next((change.state for change in departures if change.org == org), None)
-    status = membership.status_of(members, org)
-    state = accepted if accepted is not None or status is None else status.state
-    return None if state is None else state.name.lower()
 
 
 def revoked_keys(members: View, body: CardBody) -> tuple[str, ...]:

@@ -7,12 +7,11 @@ from node.app.admin.doctor.clocks import OWN_CLOCK_ADVICE, rejects_proposals
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
+from node.app.text.presence import CERTIFICATE_REFUSED
 from node.app.text.units import counted
 
 CLOCK_FAULT = "off this member's clock"
 """The end of the reason for rejecting a proposal's time."""
-CERTIFICATE_REFUSED = "Socket closed"
-"""gRPC's error when the server does not accept the client's certificate."""
 CERTIFICATE_UNKNOWN = "CERTIFICATE_VERIFY_FAILED"
 """gRPC's error when the client does not accept the server's certificate."""
 

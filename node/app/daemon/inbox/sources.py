@@ -18,6 +18,7 @@ from node.app.daemon.inbox.context import Context
 from node.app.daemon.queries.membership import read_membership
 from node.app.folder.vaults import records_of
 from node.app.tasks.submissions import Submissions
+from node.app.text.motions import motion_text
 from node.app.text.open_studies import needing_no_decision
 from node.base.messages import Message
 from node.core.permits import Kind, Name, gate
@@ -118,11 +119,10 @@ def _motions(context: Context) -> Iterator[InboxItem]:
     for motion in network["motions"]:
         if org in motion["supporters"] or motion["run_out"]:
             continue
-        subject = motion["org"] or motion["about"].get("cel_version") or motion["about"].get("protocol", "")
         yield InboxItem(
             id=motion["id"],
-            text="{by} asks for your vote: {kind} {org}",
-            facts={"by": motion["opener"], "kind": motion["kind"], "org": str(subject)},
+            text="{by} asks for your vote: {motion}",
+            facts={"by": motion["opener"], "motion": motion_text(motion)},
             title=_NETWORK_CHANGE,
             page="/members#motions",
             command="lepton network motions",

@@ -13,6 +13,8 @@ import structlog
 
 from node.app.daemon.joining.admission import Admission
 from node.app.daemon.joining.invites import roster_code
+from node.app.daemon.queries.membership import standing_of
+from node.base.codec import DecodeError
 from node.base.ports import ChainReader, StateReader, Store, Writes
 from node.base.types import ZERO_DIGEST, Digest, Height, OrgId, PublicKey
 from node.edge.rpc import shapes
@@ -51,11 +53,12 @@ def _names_voters(writes: Writes) -> bool:
 
 
 class RosterReport(Capability):
-    """Puts the roster into the status, and into the log when it changes."""
+    """Puts the roster and this member's standing into the status, and logs each new roster."""
 
     def __init__(
         self, org: OrgId, chain: Digest, store: Store, admission: Admission, is_behind: Callable[[], bool]
     ) -> None:
+        self._org = org
         self._chain = chain
         self._store = store
         self._admission = admission
@@ -77,7 +80,13 @@ class RosterReport(Capability):
             self._log.info("roster", members=", ".join(roster["orgs"]), code=roster["code"])
 
     def status(self) -> Mapping[str, Any]:
-        return {"roster": self._read() if self._admission.is_complete else None}
+        return {"roster": self._read() if self._admission.is_complete else None, "standing": self._standing()}
+
+    def _standing(self) -> str | None:
+        try:
+            return standing_of(view(self._store.state, membership.NAME), self._org)
+        except OSError, DecodeError:
+            return None  # The status must stay readable, because it reports the damaged ledger.
 
     def _read(self) -> shapes.Roster | None:
         if self._roster is None:

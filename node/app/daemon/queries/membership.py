@@ -73,6 +73,17 @@ def read_membership(state: StateReader) -> shapes.Membership:
     }
 
 
+def standing_of(entries: View, org: OrgId) -> str | None:
+    """The organisation's state, including an accepted departure that has not taken effect yet.
+
+    Peers disconnect a suspended member before it receives the block in which its suspension takes effect.
+    """
+    status = membership.status_of(entries, org)
+    if status is None:
+        return None
+    return membership.departing(entries).get(org, status.state).name.lower()
+
+
 def _fault(fault: Fault) -> dict[str, Any]:
     statement = fault.first
     return {

@@ -8,9 +8,10 @@ from node import __version__
 from node.app.admin.daemon_status import ConsensusInfo, DaemonInfo, PeerInfo
 from node.app.admin.doctor import Severity, examine
 from node.app.admin.doctor.finding import Finding
-from node.app.admin.doctor.gather import accepted_status, gather, revoked_keys
+from node.app.admin.doctor.gather import gather, revoked_keys
 from node.app.admin.doctor.releases import PROTOCOL_RELEASE
 from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
+from node.app.daemon.queries.membership import standing_of
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, Settings, write_settings
 from node.app.text.timestamps import DAY_MS
@@ -381,12 +382,12 @@ def test_who_is_outside_does_not_take_its_closed_links_for_a_network_that_stands
 
 def test_a_suspended_member_is_told_so_from_the_last_block_that_its_peers_gave_it():
     society, dot = Society(ORGS), OrgId("dot")
-    before = accepted_status(society.view, dot)
+    before = standing_of(society.view, dot)
     society.pass_motion(Suspend(dot))
 
     assert before == "member"
     assert society.status("dot").state is State.MEMBER
-    assert accepted_status(society.view, dot) == "suspended"
+    assert standing_of(society.view, dot) == "suspended"
 
 
 def test_one_card_is_advised_for_all_revoked_keys():
