@@ -3,6 +3,7 @@
 import re
 
 from node.base.errors import ExplainedError
+from node.base.messages import SENTENCE, Message
 
 _TIMES_MS = {"s": 1_000, "min": 60_000, "h": 3_600_000, "d": 24 * 3_600_000}
 _SIZES_MB = {"MB": 1, "GB": 1_000, "TB": 1_000_000}
@@ -78,5 +79,7 @@ def _parse(text: str, units: dict[str, int], what: str, example: str) -> int:
 
 
 def counted(count: int, noun: str) -> str:
-    """Format a count with its noun: `1 block`, `2 blocks`."""
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+    """Format a count with its noun: `1 block`, `2 blocks`. The dashboard translates it as `{count} blocks`."""
+    number = Message(f"{count:,}", kind="field", name="count")
+    ending = "" if count == 1 else "s"
+    return Message(number, f" {noun}{ending}", name=SENTENCE)

@@ -7,6 +7,8 @@ from typing import Final, Literal
 from node.app.consent.entries.approvals import REFOUNDED
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.unconfirmed import unconfirmed
+from node.app.text.words import word
+from node.base.messages import Message
 from node.base.types import OrgId
 from node.core.permits import Journal, Kind, Name, Permit, Refusal, Stop, gate
 from node.core.permits.journal import FINISHED
@@ -115,7 +117,7 @@ def stopped_contracts(journal: Journal) -> set[str]:
 
 def label_of(name: Name) -> str:
     """Such as `grant 5be1c0de`. It has no text that another member could choose."""
-    return f"{name.kind.name.lower()} {name.id[:8]}"
+    return Message(word(name.kind.name.lower()), f" {name.id[:8]}")
 
 
 def never_permitted(journal: Journal, name: Name) -> Permit:
