@@ -15,6 +15,10 @@ from node._proto.operator_pb2 import Json
 from node.edge.rpc import DaemonUnreachable, OperatorClient
 from tests.tools import ROOT
 
+_FETCHING = "node/engine/exchange/fetching.py"
+_LEAKING = "        self._first.cancel()\n        await asyncio.wait([self._first])\n"
+_REPAIRED = "        if self._first.cancel():\n            await asyncio.wait([self._first])\n"
+
 
 @dataclass(frozen=True, slots=True)
 class Release:
@@ -37,6 +41,7 @@ class Release:
         archive = subprocess.check_output(["git", "archive", self.commit, *paths], cwd=ROOT)
         folder.mkdir(exist_ok=True)
         subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+        _repair_for_this_python(folder)
         # With PYTHONDONTWRITEBYTECODE, each of its processes would compile the sources again.
         compileall.compile_dir(folder, quiet=2)
         return folder
@@ -49,6 +54,16 @@ class Release:
         if not link.exists():
             link.symlink_to("tools/bench")
         return folder
+
+
+def _repair_for_this_python(folder: Path) -> None:
+    """On Python 3.14, earlier releases leak a link's slots, and stall in a job unless a garbage collection comes first.
+
+    That is their own fault with any peer, and would fail a test by chance. Nothing that they send or store changes.
+    """
+    file = folder / _FETCHING
+    if file.exists():
+        file.write_text(file.read_text().replace(_LEAKING, _REPAIRED))
 
 
 class PreviousClient(OperatorClient):
