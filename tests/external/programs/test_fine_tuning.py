@@ -17,6 +17,8 @@ from tests.tools.manual.transcript import Transcript
 pytestmark = pytest.mark.timeout(3600)
 
 PAGE = ROOT / "docs" / "tutorials" / "fine-tuning.md"
+TRAINING_S_MAX = 1500
+"""`job watch` waits for five members that share two cores."""
 
 
 def accuracy(model: Path, file: Path) -> float:
@@ -30,11 +32,13 @@ def accuracy(model: Path, file: Path) -> float:
 
 def test_two_months(tmp_path):
     folder = copy_example("text-classification", tmp_path)
+    site = Site(folder, ())
     # A script gets new seeds in each run, so its scores vary.
-    reader = Reader(Site(folder, ()), Transcript(varying="loss|accuracy|score"))
+    reader = Reader(site, Transcript(varying="loss|accuracy|score"), TRAINING_S_MAX)
     try:
         reader.type_page(PAGE)
     finally:
+        site.stop()
         if (folder / "demo" / "genesis.json").exists():
             asyncio.run(stop_network(folder / "demo"))
         for command, output in reader.outputs:

@@ -38,9 +38,10 @@ WAIT_S_MAX = 300
 class Reader:
     """Somebody who types what a page shows, in the folder of `site`."""
 
-    def __init__(self, site, transcript: Transcript | None = None) -> None:
+    def __init__(self, site, transcript: Transcript | None = None, command_s_max: float = WAIT_S_MAX) -> None:
         self._site = site
         self._transcript = transcript or Transcript()
+        self._command_s_max = command_s_max
         self._ids: dict[str, str] = {}
         self._started: list[str] = []
         self.outputs: list[tuple[str, str]] = []
@@ -107,7 +108,7 @@ class Reader:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=WAIT_S_MAX,
+            timeout=self._command_s_max,
             check=False,
             env={**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"},
         )
