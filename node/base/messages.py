@@ -219,8 +219,13 @@ def as_note(text: str) -> str:
 
 
 def without_label(text: str) -> str:
-    """A warning's text for a place that has its own label."""
-    return render(text, lambda part: "" if part.kind == "label" else None)
+    """A warning's text for a place that has its own label. It can still be translated, but is no longer a finding."""
+    if not isinstance(text, Message):
+        return text
+    if text.kind == "label":
+        return ""
+    kind = "text" if text.kind in SEVERITIES else text.kind
+    return Message(*map(without_label, text.parts), kind=kind, name=text.name)
 
 
 def edited(text: str, edit: Callable[[str], str]) -> str:

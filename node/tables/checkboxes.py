@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from node.base.column_names import is_named_as_quantity
+from node.base.messages import Message
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.typed import as_text, typed
 
@@ -17,9 +18,9 @@ EMPTY_SHARE_MIN: Final = 0.05
 """With fewer empty cells, a column is more likely a constant with missing values."""
 NOTED_ROWS_MIN: Final = 20
 """Fewer rows may lack a mark, or an explicit no, by chance."""
-UNDECLARED: Final = (
-    "it has only marks and empty cells, which count as missing. If they mean no, fill them in with lepton data convert "
-    '(type = "checkbox")'
+UNDECLARED: Final = Message.of(
+    "it has only marks and empty cells, which count as missing. If they mean no, fill them in with lepton "
+    'data convert (type = "checkbox")'
 )
 """For a column that looks like a checkbox, but is not declared as one."""
 
@@ -53,15 +54,21 @@ class Marks:
     def assumption(self) -> str:
         """What it means to read the column as a checkbox."""
         rows = self.ticked + self.unticked + self.empty
-        return f"read as a checkbox: a mark means yes, and an empty cell means no ({self.empty:,} of {rows:,} rows)"
+        return Message.of(
+            "read as a checkbox: a mark means yes, and an empty cell means no ({empty:,} of {rows:,} rows)",
+            empty=self.empty,
+            rows=rows,
+        )
 
     @property
     def doubt(self) -> str:
         """Why the empty cells of a declared checkbox may be missing values, if they may."""
         if self.empty and self.unticked:
-            return "it is a checkbox, so its empty cells count as no, although other cells say no explicitly"
+            return Message.of(
+                "it is a checkbox, so its empty cells count as no, although other cells say no explicitly"
+            )
         if self.empty >= NOTED_ROWS_MIN and not self.ticked:
-            return "it is a checkbox without any mark here, so every row counts as no"
+            return Message.of("it is a checkbox without any mark here, so every row counts as no")
         return ""
 
 

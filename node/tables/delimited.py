@@ -38,7 +38,12 @@ from node.tables.sources import TableSource
 HEAD_BYTES = 1 << 18
 """How much of the file is searched for the separator and the header line, unless its rows are very long."""
 _COMPARED_CELLS = 8
-_SEPARATORS = {";": "semicolons", "\t": "tabs", "|": "vertical bars", " ": "spaces"}
+_SEPARATORS = {
+    ";": Message.of("semicolons"),
+    "\t": Message.of("tabs"),
+    "|": Message.of("vertical bars"),
+    " ": Message.of("spaces"),
+}
 _TRAILING_CHARACTERS = " \t\r\n\x1a"
 """The last one is the end-of-file character that DOS programs write."""
 
@@ -113,7 +118,7 @@ def _format_notes(name: str, separator: str, encoding: str, read_as: ReadAs) -> 
         shown = _SEPARATORS.get(separator, repr(separator))
         notes.append(Message.finding("format-detected", "the cells are separated by {separator}", separator=shown))
     if encoding not in UTF_8 and not read_as.encoding:
-        notes.append(f"the text is read as {encoding}")
+        notes.append(Message.of("the text is read as {encoding}", encoding=encoding))
     return notes
 
 

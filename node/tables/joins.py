@@ -96,7 +96,13 @@ def join(first: Side, second: Side, choice: Choice | None = None, *, is_left: bo
     groups = [_rows_by_id(first.ids), _rows_by_id(second_ids)]
     shared = groups[0].keys() & groups[1].keys()
     if not shared:
-        problem = f"no id in {first.key} of {first.name} is in {second.key} of {second.name}: check --on"
+        problem = Message.of(
+            "no id in {key} of {name} is in {other_key} of {other}: check {--on}",
+            key=first.key,
+            name=first.name,
+            other_key=second.key,
+            other=second.name,
+        )
         if not is_left:
             raise TableError(problem)
         notes.append(Message.finding("join-no-match", "{problem}", problem=problem))

@@ -313,4 +313,4 @@ def is_na(cell: str) -> bool:
 
 
 def _lines(count: int) -> str:
-    return "1 line" if count == 1 else f"{count} lines"
+    return Message.of("1 line") if count == 1 else Message.of("{count} lines", count=count)

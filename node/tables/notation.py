@@ -281,10 +281,10 @@ class _Column:
     def _explain_mixed_types(self) -> str:
         """Explain which row keeps the column from having a single type."""
         if not self._unparsed:
-            return "it mixes numbers, dates or booleans"
+            return Message.of("it mixes numbers, dates or booleans")
         row, text = self._unparsed[0]
         cause = cause_of(text)
-        return f"row {row} differs from most others" + (f" ({cause})" if cause else "")
+        return Message.of("row {row} differs from most others", row=row) + (Message(" (", cause, ")") if cause else "")
 
     def _number_notation(self, notation: Notation, decimal: str | None) -> Notation:
         shapes = {shape for shape in _NUMBERS if self.shapes[shape]}
@@ -324,7 +324,9 @@ class _Column:
         proven = {_DATE_ORDERS[shape] for shape in shapes if shape in _DATE_ORDERS}
         preferred = set() if day_first is None else {"dmy" if day_first else "mdy"}
         if len(proven) > 1:
-            return replace(notation, type="string", text_reason="its dates have inconsistent day, month and year order")
+            return replace(
+                notation, type="string", text_reason=Message.of("its dates have inconsistent day, month and year order")
+            )
         order = next(iter(proven or preferred)) if proven or preferred else None
         if order is None and "day or month first" in shapes:
             row = self._first["day or month first"]
@@ -369,7 +371,7 @@ def without_units(batch: Batch, units: Sequence[str]) -> Batch:
                     "column {column} mixes numbers with different units, or with and without one, and they are read "
                     "alike: check that they have the same scale{example}",
                     column=name,
-                    example="; Excel stores 5% as 0.05" if "%" in units else "",
+                    example=Message.of("; Excel stores 5% as 0.05") if "%" in units else "",
                 )
     return replace(batch, cells=pa.RecordBatch.from_arrays(columns, names=batch.cells.schema.names), doubts=doubts)
 

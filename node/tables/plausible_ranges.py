@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.base.column_names import name_words
+from node.base.messages import Message
 
 TAIL_SHARE: Final = 0.02
 """The bulk lacks this share of the values at each end."""
@@ -68,7 +69,14 @@ def why_mostly_outside(numbers: NDArray[np.float64], bounds: tuple[float, float]
     if 2 * outside <= len(values) + STANDARD_ERRORS * math.sqrt(len(values)):
         return ""
     first, last = np.quantile(values, (0.1, 0.9)).tolist()
-    return f"most values are {first:.3g} to {last:.3g}, but the {work} expects {low:g} to {high:g}"
+    return Message.of(
+        "most values are {first:.3g} to {last:.3g}, but the {work} expects {low:g} to {high:g}",
+        first=first,
+        last=last,
+        work=work,
+        low=low,
+        high=high,
+    )
 
 
 def _widened(low: float, high: float) -> tuple[float, float]:

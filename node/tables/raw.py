@@ -7,6 +7,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from node.base.messages import Message
 from node.tables.errors import TableError
 
 BROKEN_MAX = 10_000
@@ -129,7 +130,7 @@ def listed(names: Sequence[str], noun: str = "columns") -> str:
     # "And 1 more" is no shorter than the name.
     if len(names) <= 6:
         return ", ".join(names)
-    return f"{', '.join(names[:5])} and {len(names) - 5} more {noun}"
+    return Message.of("{names} and {count} more {noun}", names=", ".join(names[:5]), count=len(names) - 5, noun=noun)
 
 
 def text_batch(

@@ -54,7 +54,10 @@ def selection_notes(source: TableSource, read_as: ReadAs) -> list[str]:
 
 def notation_notes(notations: Mapping[str, Notation], columns: Sequence[str], read_as: ReadAs) -> Iterator[str]:
     """Describe the columns that were not in standard form and how they were read."""
-    for mark, style in ((",", "decimal commas"), (".", "decimal points and thousands separators")):
+    for mark, style in (
+        (",", Message.of("decimal commas")),
+        (".", Message.of("decimal points and thousands separators")),
+    ):
         if affected := [name for name in columns if notations[name].decimal == mark]:
             yield Message.finding(
                 "format-detected", "numbers are read with {style} in {columns}", style=style, columns=listed(affected)
@@ -65,7 +68,7 @@ def notation_notes(notations: Mapping[str, Notation], columns: Sequence[str], re
             "numbers such as 1.234 in {columns} are read with a decimal point, like the other columns",
             columns=listed(affected),
         )
-    for order, style in (("dmy", "day first"), ("mdy", "month first")):
+    for order, style in (("dmy", Message.of("day first")), ("mdy", Message.of("month first"))):
         if affected := [name for name in columns if notations[name].day_order == order]:
             yield Message.finding(
                 "format-detected", "dates are read with the {style} in {columns}", style=style, columns=listed(affected)

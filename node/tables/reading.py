@@ -313,9 +313,13 @@ class _Scan:
 
     @property
     def notes(self) -> list[str]:
-        notes = [] if self.count else ["there are no rows below the header"]
+        notes = [] if self.count else [Message.of("there are no rows below the header")]
         if self.empty:
-            rows = "1 row that is" if len(self.empty) == 1 else f"{len(self.empty)} rows that are"
+            rows = (
+                Message.of("1 row that is")
+                if len(self.empty) == 1
+                else Message.of("{count} rows that are", count=len(self.empty))
+            )
             notes.append(
                 Message.finding(
                     "rows-empty",

@@ -1,6 +1,7 @@
 """Dashboard translations. In `languages/`, a page's text is looked up by its English, and a message by its code."""
 
 import json
+import re
 from collections.abc import Container, Iterable, Sequence
 from functools import cache, partial
 from pathlib import Path
@@ -10,12 +11,14 @@ from starlette.requests import Request
 
 from node.app.text.member_lists import some_of
 from node.base.findings.acceptance import HOW_TO_ACCEPT
-from node.base.messages import SENTENCE, SEVERITIES, Message, Remedy, render
+from node.base.messages import SEVERITIES, Message, Remedy, render
 from node.web.remedies import Control
 
 LANGUAGES = {"en": "English", "zh": "中文"}
 COOKIE = "lepton-language"
 CATALOGUES = Path(__file__).with_name("languages")
+_DOUBLE_QUOTED = re.compile(r'"({\w+})"')
+"""How `{name!r}` shows a value that has an apostrophe."""
 
 
 class Translations:
@@ -55,11 +58,13 @@ class Translations:
             return None  # The message was shortened, or another release stored it with other fields.
 
     def _translation_of(self, part: Message) -> str | None:
-        if part.kind in SEVERITIES:
-            return self._templates.get(part.name)
-        if (part.kind, part.name) == ("text", SENTENCE):
-            return self._texts.get("".join(map(_as_in_template, part.parts)))
-        return None
+        if part.kind not in ("text", *SEVERITIES) or not part.name:
+            return None
+        if part.name in self._templates:
+            return self._templates[part.name]
+        # A sentence has no code, and some codes have several templates.
+        template = "".join(map(_as_in_template, part.parts))
+        return self._texts.get(template, self._texts.get(_DOUBLE_QUOTED.sub(r"'\1'", template)))
 
     def some_of(self, names: Iterable[str], first: Container[str] = ()) -> str:
         """A list of members, which is shortened if it is long."""
@@ -98,6 +103,8 @@ def _is_field(part: str) -> TypeGuard[Message]:
 def _as_in_template(part: str) -> str:
     if _is_field(part):
         return f"{{{part.name}}}"
+    if isinstance(part, Message) and part.kind == "label":
+        return ""
     if isinstance(part, Message):
         return f"{{{part}}}"  # A command or an option.
     return part

@@ -1,6 +1,7 @@
 """Finds the templates of all messages in the source."""
 
 import ast
+import re
 from functools import cache
 from pathlib import Path
 from string import Formatter
@@ -20,32 +21,71 @@ class Template(NamedTuple):
     arguments: set[str | None]
     constructor: str
 
+    @property
+    def key(self):
+        return key_of(self.text)
+
+    @property
+    def has_words(self):
+        """False if it only passes other messages on."""
+        return any(re.search("[a-z]", literal) for literal, *_ in Formatter().parse(self.text))
+
 
 @cache
 def templates():
     found = []
     for path in SOURCE.rglob("*.py"):
-        if "Message." not in (source := path.read_text()):
-            continue
-        for call in ast.walk(ast.parse(source)):
-            if isinstance(call, ast.Call) and ast.unparse(call.func) in CONSTRUCTORS:
-                *codes, text = call.args
-                assert not isinstance(text, ast.JoinedStr), f"{path}:{call.lineno} would interpret a value"
-                if isinstance(text, ast.Constant):
-                    code = _code_of(codes[0]) if codes else ""
-                    arguments = {keyword.arg for keyword in call.keywords}
-                    file = path.relative_to(SOURCE).as_posix()
-                    found.append(Template(file, code, text.value, arguments, ast.unparse(call.func)))
+        if "Message." in (source := path.read_text()):
+            found += _templates_in(path.relative_to(SOURCE).as_posix(), ast.parse(source))
     return found
 
 
-def _code_of(argument):
-    """A literal code, or the value of a constant that the readers of tables share."""
-    if isinstance(argument, ast.Name):
-        return getattr(read_hints, argument.id, "")
-    return getattr(argument, "value", "")
+def _templates_in(file, tree):
+    nodes = list(ast.walk(tree))
+    assignments = sorted(
+        (one for one in nodes if isinstance(one, ast.Assign | ast.AnnAssign)), key=lambda one: one.lineno
+    )
+    functions = [one for one in nodes if isinstance(one, ast.FunctionDef | ast.AsyncFunctionDef)]
+    for call in nodes:
+        if not (isinstance(call, ast.Call) and isinstance(call.func, ast.Attribute) and call.args):
+            continue
+        if not isinstance(call.func.value, ast.Name) or (constructor := ast.unparse(call.func)) not in CONSTRUCTORS:
+            continue
+        assert not isinstance(call.args[-1], ast.JoinedStr), f"{file}:{call.lineno} would interpret a value"
+        start = min((one.lineno for one in functions if one.lineno <= call.lineno <= one.end_lineno), default=0)
+        visible = [one for one in assignments if one.col_offset == 0 or one.lineno > start]
+        codes = _literals(call.args[0], visible) if len(call.args) > 1 else []
+        arguments = {keyword.arg for keyword in call.keywords}
+        texts = _literals(call.args[-1], visible)
+        if len(texts) > 1:
+            arguments.add(None)  # Each of the alternatives may use only some.
+        for text in texts:
+            for code in codes or [""]:
+                yield Template(file, code, text, arguments, constructor)
+
+
+def _literals(value, assignments):
+    """The strings that an expression can be. A name stands for its last assignment above, or a shared constant."""
+    match value:
+        case ast.Constant(value=str()):
+            return [value.value]
+        case ast.IfExp():
+            return [*_literals(value.body, assignments), *_literals(value.orelse, assignments)]
+        case ast.Name():
+            for one in reversed(assignments):
+                target = one.targets[0] if isinstance(one, ast.Assign) else one.target
+                if one.end_lineno < value.lineno and getattr(target, "id", "") == value.id:
+                    return _literals(one.value, assignments)
+            return [getattr(read_hints, value.id)] if hasattr(read_hints, value.id) else []
+    return []
 
 
 def fields_in(template):
     names = {name for _, name, _, _ in Formatter().parse(template) if name is not None}
     return {name for name in names if not name.startswith(("lepton ", "--"))}
+
+
+def key_of(template):
+    """A template as the dashboard's catalogues have it: without format specifications, and with `!r` as quotes."""
+    quoted = re.sub(r"{(\w+)!r}", r"'{\1}'", template)
+    return re.sub(r"{(\w+):[^}]*}", r"{\1}", quoted)

@@ -20,7 +20,9 @@ def range_findings(plan: Plan, frame: Frame) -> list[str]:
                 "column {column}: {reason}. {advice}",
                 column=name,
                 reason=reason,
-                advice="Check the unit and the thousands separator, and fix the file with lepton data convert",
+                advice=Message.of(
+                    "Check the unit and the thousands separator, and fix the file with lepton data convert"
+                ),
             )
             findings.append(finding)
     return findings

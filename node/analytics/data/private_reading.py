@@ -282,7 +282,11 @@ def _doubts(reader: _Reader, frame: Frame, choices: Choices, read_as: ReadAs, ro
     if isinstance(reader, _Levels) and (marks := list(+reader.marks)):
         is_doubtful = ticks(pa.array(marks))[1].to_pylist()
         if crosses := [mark for mark, is_cross in zip(marks, is_doubtful, strict=True) if is_cross]:
-            text = f"{name}: {listed(crosses)} counts as yes, beside check marks. Recode it with `lepton data convert`"
+            text = Message.of(
+                "{name}: {marks} counts as yes, beside check marks. Recode it with `lepton data convert`",
+                name=name,
+                marks=listed(crosses),
+            )
             crossed = sum(reader.marks[mark] for mark in crosses)
             doubts.append((min(crossed, reader.marks.total() - crossed), text))
     return doubts

@@ -320,4 +320,4 @@ def _unmatched(reader: Reader, codes: Sequence[str]) -> list[str]:
 
 def rows_text(rows: int) -> str:
     """Such as `1 row` or `1,200 rows`."""
-    return "1 row" if rows == 1 else f"{rows:,} rows"
+    return Message.of("1 row") if rows == 1 else Message.of("{rows:,} rows", rows=rows)

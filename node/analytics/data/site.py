@@ -262,14 +262,16 @@ def _veto(declared: RowSet, kept: RowSet, k: int) -> tuple[Rule, str]:
 
 
 def _trimming_note(losses: Mapping[str, int], k: int) -> str:
-    now = ", ".join(f"{name!r} loses {rows_text(rows)}" for name, rows in losses.items())
+    now = Message(", ").join(
+        Message.of("{name!r} loses {rows}", name=name, rows=rows_text(rows)) for name, rows in losses.items()
+    )
     return Message.finding(
         "cohorts-trimmed" if losses else "no-cohort-trimmed",
         "a cohort that would isolate fewer than {k} of your rows, alone or beside one used earlier, loses a few more "
         "rows, and its results warn that some site trimmed it. So far, {now}. To veto such cohorts instead, pass "
         "{--no-trim-cohorts}",
         k=k,
-        now=now or "none does",
+        now=now or Message.of("none does"),
     )
 
 

@@ -7,7 +7,7 @@ from difflib import get_close_matches
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.fields import is_name
-from node.base.messages import fitted
+from node.base.messages import Message, fitted
 
 LISTED_MAX = 12
 _NAME_CHARACTERS_MAX = 100
@@ -72,7 +72,8 @@ def listed(names: Iterable[str]) -> str:
     """The first names, quoted, and the number of others."""
     quoted = [repr(name) for name in names]
     more = len(quoted) - LISTED_MAX
-    return ", ".join(quoted[:LISTED_MAX]) + (f" and {more} more" if more > 0 else "")
+    shown = ", ".join(quoted[:LISTED_MAX])
+    return Message.of("{names} and {count} more", names=shown, count=more) if more > 0 else shown
 
 
 def option(flag: str, column: str, value: str | None = None) -> str:

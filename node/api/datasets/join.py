@@ -79,7 +79,8 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
             session.report(note)
         for side in sides:
             if rows := unmatched[side.name]:
-                fate = "kept with missing values" if is_left and side is sides[0] else "left out"
+                is_kept = is_left and side is sides[0]
+                fate = Message.of("kept with missing values") if is_kept else Message.of("left out")
                 session.say(
                     Message.finding(
                         "join-adjusted",

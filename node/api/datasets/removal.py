@@ -186,7 +186,9 @@ def _require_choice(session: Session, source: Version | Damage, derived: Sequenc
         "rows of version {number} of {name} would stay in {derived}. To delete those too, add {--with-derived}",
         number=source.number,
         name=name_of(session, source),
-        derived=", ".join(f"version {version.number} of {version.name}" for version in derived),
+        derived=Message(", ").join(
+            Message.of("version {number} of {name}", number=version.number, name=version.name) for version in derived
+        ),
     )
     require_accepted([finding])
 

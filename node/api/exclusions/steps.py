@@ -268,10 +268,10 @@ def _with_earlier_choice_of_rows(after: Exclusions, before: Exclusions) -> Exclu
 
 
 def _no_match_warning(vault: Vault, latest: Version, column: str, ids: Sequence[str], exclusions: Exclusions) -> str:
-    advice = "Check --column."
+    advice = Message.of("Check {--column}.")
     with suppress(TableError):
         if names := columns_with(stored_table(vault, latest).source, ids, parse_read_as(exclusions.read_as)):
-            advice = f"Did you mean --column {' or '.join(names[:5])}? Ids match there."
+            advice = Message.of("Did you mean {--column} {names}? Ids match there.", names=" or ".join(names[:5]))
     return Message.finding(
         "no-id-matches",
         "NO ID MATCHES column {column}. {advice} If you go on, every later version needs column {column}.",

@@ -128,12 +128,14 @@ def _clipping(report: Sequence[TensorPrecision], limit: str, *, is_adjustable: b
         return []
     peak = clipped[0].peak
     if not is_adjustable:
-        remedy = "The range grows in the next round, so add rounds if this is one of the last."
+        remedy = Message.of("The range grows in the next round, so add rounds if this is one of the last.")
     elif peak > POWER_OF_TWO_MAX:
-        remedy = "Lower the learning rate, or scale the data."
+        remedy = Message.of("Lower the learning rate, or scale the data.")
     else:
         wider = power_of_two_above(2 * peak)
-        remedy = f"Set max_update = {wider:g} in the job's [aggregation] table, or lower the learning rate."
+        remedy = Message.of(
+            "Set max_update = {wider:g} in the job's [aggregation] table, or lower the learning rate.", wider=wider
+        )
     warning = Message.finding(
         CLIPPED_CODE,
         "changes of up to {peak:.3g} are clipped to {limit} in {tensors}, so the model differs from plain FedAvg. "

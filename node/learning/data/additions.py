@@ -48,32 +48,53 @@ def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
         left_out = sum(counts.values()) - sum(counts[name] for name in added)
         parts = []
         if added:
-            more = f" and {len(added) - _QUOTED_MAX} more" if len(added) > _QUOTED_MAX else ""
-            parts.append(f"the other participants will see that you have {str(list(added[:_QUOTED_MAX]))[1:-1]}{more}")
+            names = ", ".join(map(repr, added[:_QUOTED_MAX]))
+            if len(added) > _QUOTED_MAX:
+                names = Message.of("{names} and {count} more", names=names, count=len(added) - _QUOTED_MAX)
+            parts.append(Message.of("the other participants will see that you have {names}", names=names))
         if added and column.categories and 2 * sum(counts.values()) > np.count_nonzero(codes != MISSING):
             parts.append(
-                f"if these are other names for the job's categories, such as {column.categories[0]!r}, map them with "
-                "lepton data convert"
+                Message.of(
+                    "if these are other names for the job's categories, such as {category!r}, map them with "
+                    "lepton data convert",
+                    category=column.categories[0],
+                )
             )
         if differing_in_zeros(counts, column.categories):
             parts.append(
-                "some of your values differ from a listed category only in leading zeros or trailing zeros; if they "
-                "are that category, export the column again as text"
+                Message.of(
+                    "some of your values differ from a listed category only in leading zeros or trailing zeros; "
+                    "if they are that category, export the column again as text"
+                )
             )
         if left_out and isinstance(recipe.model, Program):
             parts.append(
-                f"{rows_have(left_out)} an unlisted category, which is ignored because a program's inputs are fixed "
-                "when the job is proposed; ask the proposer to list it"
+                Message.of(
+                    "{rows_have} an unlisted category, which is ignored because a program's inputs are fixed when"
+                    " the job is proposed; ask the proposer to list it",
+                    rows_have=rows_have(left_out),
+                )
             )
         elif left_out and recipe.start is None:
             parts.append(
-                f"{rows_have(left_out)} a category that you don't add (it needs {CATEGORY_ROWS_MIN} rows and a short, "
-                f"printable name; at most {limits.per_column} per column and {limits.per_member} in total), "
-                "which is ignored unless another participant adds it"
+                Message.of(
+                    "{rows_have} a category that you don't add (it needs {minimum} rows and a short, printable "
+                    "name; at most {per_column} per column and {per_member} in total), which is ignored unless "
+                    "another participant adds it",
+                    rows_have=rows_have(left_out),
+                    minimum=CATEGORY_ROWS_MIN,
+                    per_column=limits.per_column,
+                    per_member=limits.per_member,
+                )
             )
         elif left_out:
-            parts.append(f"{rows_have(left_out)} an unlisted category, which is ignored unless the model has it")
-        description = "; ".join(parts)
+            parts.append(
+                Message.of(
+                    "{rows_have} an unlisted category, which is ignored unless the model has it",
+                    rows_have=rows_have(left_out),
+                )
+            )
+        description = Message("; ").join(parts)
         if added:
             template = "column {column}: {description}"
             notes.append(Message.finding("categories-shared", template, column=column.name, description=description))
@@ -114,7 +135,9 @@ def notes_on_unseen(preprocessing: Preprocessing, rows: Rows) -> list[str]:
             known = (*column.categories, *preprocessing.categories[column.name])
             if unseen := rows.counts_except(column, known):
                 count = sum(unseen.values())
-                text = f"{rows_have(count)} a category that the model does not know, and ignores"
+                text = Message.of(
+                    "{rows_have} a category that the model does not know, and ignores", rows_have=rows_have(count)
+                )
                 notes.append(unknown_categories(column.name, count, rows.count, text + examples_of(unseen, known)))
     return notes
 

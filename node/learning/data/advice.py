@@ -25,7 +25,7 @@ _EXAMPLE_CHARACTERS_MAX: Final = 40
 
 def rows_have(count: int | np.integer) -> str:
     """The start of a note about this many rows."""
-    return "1 row has" if count == 1 else f"{count:,} rows have"
+    return Message.of("1 row has") if count == 1 else Message.of("{count:,} rows have", count=count)
 
 
 def is_notable(count: int, total: int) -> bool:
@@ -43,9 +43,11 @@ def examples_of(rows: Mapping[str, int], categories: Sequence[str] = ()) -> str:
     """The end of a note about values, given their `rows`: the most common, and how they differ from `categories`."""
     common = sorted((text for text in rows if rows[text] >= SHOWN_ROWS_MIN), key=lambda text: (-rows[text], text))
     quoted = ", ".join(repr(text[:_EXAMPLE_CHARACTERS_MAX]) for text in common[:_EXAMPLES_MAX])
-    examples = f", such as {quoted}" if quoted else ""
+    examples = Message.of(", such as {quoted}", quoted=quoted) if quoted else ""
     if differing_in_zeros(rows, categories):
-        examples += " (some differ from a category only in leading zeros or trailing zeros, which spreadsheets remove)"
+        examples += Message.of(
+            " (some differ from a category only in leading zeros or trailing zeros, which spreadsheets remove)"
+        )
     return examples
 
 

@@ -45,7 +45,8 @@ def date_notes(declared: Date, cells: pa.Array, is_shifted: Mask, file_zone: str
 
 def checkbox_notes(declared: Column, cells: pa.Array) -> Iterator[str]:
     """Report if the job and the file seem to mean different things by an empty cell."""
-    name, template = declared.name, "column {column}: {doubt}"
+    name = declared.name
+    template = "column {column}: {doubt}"
     if isinstance(declared, Boolean) and declared.checkbox:
         marks = count_marks(cells)
         if marks.doubt:

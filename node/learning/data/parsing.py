@@ -340,7 +340,7 @@ def _category_notes(declared: Categorical, matched: _Matched, codes: Codes) -> I
         yield respelled_categories(declared.name, matched.respelled)
     if (is_unknown := codes[matched.codes == UNKNOWN] == UNKNOWN).any():
         counts = Counter(matched.unknown.filter(pa.array(is_unknown)).to_pylist())
-        text = f"{rows_have(counts.total())} a category that is not in the recipe"
+        text = Message.of("{rows_have} a category that is not in the recipe", rows_have=rows_have(counts.total()))
         text += examples_of(counts, declared.categories)
         yield unknown_categories(declared.name, counts.total(), len(codes), text)
 

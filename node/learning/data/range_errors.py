@@ -9,9 +9,11 @@ NO_SHARED_CATEGORY: Final = "no-shared-category"
 """The code of the reason for a categorical column."""
 BEYOND_BOUNDS: Final = "beyond-bounds"
 """The code of the reason for a forecast's label."""
-_CHANGE_BOUNDS: Final = "If the values are correct, the job needs another `minimum` or `maximum` in [recipe.history]"
-_CHECK_UNIT: Final = "Check the unit and the thousands separator, and fix the file with lepton data convert"
-_MAP_VALUES: Final = (
+_CHANGE_BOUNDS: Final = Message.of(
+    "If the values are correct, the job needs another `minimum` or `maximum` in [recipe.history]"
+)
+_CHECK_UNIT: Final = Message.of("Check the unit and the thousands separator, and fix the file with lepton data convert")
+_MAP_VALUES: Final = Message.of(
     "Map your values to the job's categories with lepton data convert, or the model treats them as unrelated"
 )
 

@@ -253,7 +253,7 @@ def with_timeline(
     if not timeline.namesakes:
         return replace(rows, timeline=timeline)
     first, second = timeline.namesakes
-    where = f"rows {first.row} and {second.row}"
+    where = Message.of("rows {first} and {second}", first=first.row, second=second.row)
     if shows_ids:
         where += f" ({first.text[:_ID_CHARACTERS_MAX]!r} and {second.text[:_ID_CHARACTERS_MAX]!r})"
     if _folds_groups(recipe, matching):
@@ -331,14 +331,16 @@ def with_exclusions(recipe: Recipe, rows: Rows, kept: Mask) -> Rows:
 
 
 def _why_excluded(recipe: Recipe) -> str:
-    weightless = "" if recipe.weight is None else f" or the sample weight {recipe.weight} is 0"
-    return f"{_label_source(recipe)} is missing{weightless}"
+    weightless = (
+        "" if recipe.weight is None else Message.of(" or the sample weight {weight} is 0", weight=recipe.weight)
+    )
+    return Message.of("{label} is missing{weightless}", label=_label_source(recipe), weightless=weightless)
 
 
 def _label_source(recipe: Recipe) -> str:
     if isinstance(recipe.label, Survival):
-        return f"the time {recipe.label.name} or the event {recipe.label.event}"
-    return f"the label {recipe.label_name}"
+        return Message.of("the time {time} or the event {event}", time=recipe.label.name, event=recipe.label.event)
+    return Message.of("the label {label}", label=recipe.label_name)
 
 
 def read_table(

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.messages import Message
 from node.learning.data.advice import examples_of, rows_have, unknown_categories
 from node.learning.data.dates import date_part
 from node.learning.data.rows import MISSING, Rows
@@ -35,7 +36,10 @@ def notes_on_rare(recipe: Recipe, features: Sequence[Feature], rows: Rows) -> li
             known = [MISSING, *(rows.code_of(column, category) for category in categories[column.name])]
             if unseen := int(np.count_nonzero(~np.isin(rows.codes[column.name], known))):
                 examples = examples_of(rows.counts_except(column, categories[column.name]), categories[column.name])
-                text = f"{rows_have(unseen)} a category that was absent or rare in training, which counts as missing"
+                text = Message.of(
+                    "{rows_have} a category that was absent or rare in training, which counts as missing",
+                    rows_have=rows_have(unseen),
+                )
                 notes.append(unknown_categories(column.name, unseen, rows.count, text + examples))
     return notes
 

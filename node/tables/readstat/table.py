@@ -159,7 +159,7 @@ def _notes(file_kind: str, columns: Sequence[Column], read_as: ReadAs) -> Iterat
         if column.date is None and is_ignored(file_kind, column.variable.format)
     ]
     if ignored:
-        cause = "" if file_kind == "dta" else "; Lepton doesn't read SAS format catalogs (.sas7bcat)"
+        cause = "" if file_kind == "dta" else Message.of("; Lepton doesn't read SAS format catalogs (.sas7bcat)")
         yield Message.finding(
             "format-ignored",
             "the stored values are read, without their format, in {columns}{cause}",

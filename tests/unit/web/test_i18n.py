@@ -14,6 +14,7 @@ from node.api.reviews import summary
 from node.api.study import text as study_text
 from node.app.authoring.drafts.privacy import unit_warning
 from node.app.jobs import evaluation_text, protections, terms
+from node.base.findings.catalog import DECLARATIONS
 from node.base.messages import Message, recognize
 from node.engine.training.activities import ACTIVITIES
 from node.ledger.messages.endings import JOB_ENDINGS
@@ -40,6 +41,13 @@ TRANSLATED = (
     *("api/oversight/permit_notes.py", "api/reviews/", "tables/xlsx/", "tables/redcap", "tables/sum_rows.py"),
     *("analytics/data/persons.py", "learning/data/persons.py"),
 )
+NOT_ON_PAGES = (
+    *("cli/", "api/simulation/", "api/membership/refounding.py", "api/datasets/addition.py"),
+    *("api/training/script_exports.py", "learning/backends/trained_export.py"),
+    *("app/authoring/drafts/script", "app/authoring/drafts/variables.py"),
+    *("analytics/data/drafting.py", "analytics/data/private_drafting.py"),
+)
+"""Only a terminal or a program gets the findings of these files, so they need no translation."""
 RECOGNIZED = ACTIVITIES | JOB_ENDINGS
 MESSAGE_SOURCES = (
     *(
@@ -69,6 +77,11 @@ def english():
             at = TEXT_ARGUMENTS.get(ast.unparse(call.func).rpartition(".")[2], len(call.args))
             texts |= {argument.value for argument in call.args[at : at + 1] if isinstance(argument, ast.Constant)}
     return texts
+
+
+def entry_of(language, template):
+    """What a page shows for a message's template; None if the catalogue has no entry."""
+    return catalogue(language, "messages").get(template.code, catalogue(language, "texts").get(template.key))
 
 
 @pytest.mark.parametrize("language", sorted(LANGUAGES.keys() - {"en"}))
@@ -109,10 +122,19 @@ def test_translations_have_the_fields_of_their_codes():
     declared = [*RECOGNIZED.items(), *((one.code, one.text) for one in templates())]
     required = {*RECOGNIZED, *(one.code for one in templates() if one.code and one.file.startswith(TRANSLATED))}
 
-    assert required <= chinese.keys() <= dict(declared).keys()
+    assert required <= chinese.keys() <= dict(declared).keys() | DECLARATIONS.keys()
     for code, text in declared:
         if code in chinese:
             assert fields_in(chinese[code]) <= fields_in(text), code
+
+
+def test_every_finding_that_a_page_can_show_is_translated():
+    findings = [one for one in templates() if one.code in DECLARATIONS]
+    on_pages = [one for one in findings if not one.file.startswith(NOT_ON_PAGES)]
+    without_template = DECLARATIONS.keys() - {one.code for one in findings}
+
+    assert [(one.file, one.code) for one in on_pages if one.has_words and entry_of("zh", one) is None] == []
+    assert without_template - catalogue("zh", "messages").keys() == set()
 
 
 def test_a_message_is_translated_by_its_code_whatever_its_wording():

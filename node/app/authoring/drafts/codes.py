@@ -65,7 +65,16 @@ def code_notes(codes: Sequence[SuspectedCode]) -> list[str]:
     if not codes:
         return []
     options = Message(" ").join(Message.remedy("real", f"{code.column}={code.value}") for code in codes)
-    listed = ", ".join(f"{code.value} in {code.column} ({counted(code.rows, 'row')})" for code in codes)
+    listed = Message(", ").join(
+        Message.of(
+            "{value} in {column} ({count:,} {rows})",
+            value=code.value,
+            column=code.column,
+            count=code.rows,
+            rows="row" if code.rows == 1 else "rows",
+        )
+        for code in codes
+    )
     template = "treated as missing-value codes: {codes}. For any that is a real value, draft again with {options}"
     return [Message.finding("draft-missing-codes", template, codes=listed, options=options)]
 

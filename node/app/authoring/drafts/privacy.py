@@ -43,7 +43,11 @@ def unit_notes(persons: PersonColumn | None, suspect: Callable[[], PersonColumn 
     if persons is None:
         column = suspect()
         return [] if column is None else [unit_warning(column)]
-    reason = f"repeats ({persons.persons:,} values in {persons.rows:,} rows)" if persons.rows else "is the group"
+    reason = (
+        Message.of("repeats ({persons:,} values in {rows:,} rows)", persons=persons.persons, rows=persons.rows)
+        if persons.rows
+        else Message.of("is the group")
+    )
     note = Message.finding(
         "privacy-unit-chosen",
         "{column} {reason}, so it is the privacy unit: epsilon covers all rows of a person. If it doesn't identify "

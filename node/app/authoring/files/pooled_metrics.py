@@ -21,9 +21,10 @@ def resolve_pooling(names: Sequence[str], terms: JobTerms, secure: bool) -> tupl
     if not spec.claims_program and (unknown := [name for name in metrics if name not in known]):
         raise ValueError(f"pooled_metrics lists {unknown[0]}, but this job's metrics are {', '.join(known)}")
     if not secure:
-        text = (
-            f"pooled_metrics is off, because the job is not secure. Each member with {REPORTED_ROWS_MIN} validation "
-            "examples publishes a rounded score instead."
+        text = Message.of(
+            "pooled_metrics is off, because the job is not secure. Each member with {count} validation "
+            "examples publishes a rounded score instead.",
+            count=REPORTED_ROWS_MIN,
         )
         return (), Message.finding("scores-not-pooled", "{text}", text=text)
     return metrics, ""

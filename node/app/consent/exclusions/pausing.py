@@ -38,9 +38,13 @@ class Suspect:
     @property
     def note(self) -> str:
         """It depends on rows, so only those who can exclude persons may see it."""
-        cause = f"has {counted(len(self.ids.ids), 'id')} of these persons in column {self.ids.column}"
+        cause = Message.of(
+            "has {ids} of these persons in column {column}",
+            ids=counted(len(self.ids.ids), "id"),
+            column=self.ids.column,
+        )
         if self.error:
-            cause = f"cannot be searched for these persons ({self.error})"
+            cause = Message.of("cannot be searched for these persons ({error})", error=self.error)
         return Message.finding(
             "ids-elsewhere",
             "{name} {cause}, so it is paused until you decide. If they are the same persons, repeat this with {also}. "

@@ -109,7 +109,9 @@ def replace_paused(vault: Vault, folder: Folder, name: str, searched: Collection
                     f"{error}\nFix that and repeat the command, or add a new version with: "
                     + Message.command("data add")
                 ) from error
-            result.remaining.append(Finding(version, obstacle=f"that has failed ({error}). Repeat the command"))
+            result.remaining.append(
+                Finding(version, obstacle=Message.of("that has failed ({error}). Repeat the command", error=error))
+            )
     return result
 
 
@@ -122,14 +124,14 @@ def examine(vault: Vault, folder: Folder, version: Version, *, is_searched: bool
     try:
         identity = (version.plain_bytes, vault.sha256(version))
     except (ExplainedError, OSError) as error:
-        return Finding(version, obstacle=f"it cannot be read ({error})")
+        return Finding(version, obstacle=Message.of("it cannot be read ({error})", error=error))
     records = vault.exclusions.all()
     own = records.get(name, Exclusions())
     matches, doubt = _search(vault, version, own.unapplied(version.root), own)
 
     if name in vault.derived and not is_searched:
         if cause != name:
-            doubt = f"it may have persons who were excluded from {cause}"
+            doubt = Message.of("it may have persons who were excluded from {cause}", cause=cause)
         elif reason := why_missed_earlier(vault, lineage_of(folder), version):
             doubt = f"it {reason}"
     # A workbook may have the persons in rows or sheets that were not read.
@@ -144,7 +146,7 @@ def examine(vault: Vault, folder: Folder, version: Version, *, is_searched: bool
             )
             return Finding(version, obstacle=reason)
         if identity in record.unsearched and other != name and name not in vault.derived:
-            doubt = f"it may have persons who were excluded from {other}"
+            doubt = Message.of("it may have persons who were excluded from {cause}", cause=other)
     return Finding(version, doubt=doubt)
 
 
@@ -196,7 +198,7 @@ def _search(
     try:
         return find_excluded(table, lists, exclusions), ""
     except ExplainedError as error:
-        doubt = f"it cannot be searched ({error})"
+        doubt = Message.of("it cannot be searched ({error})", error=error)
     searchable = []
     for ids in merged_lists(lists):
         try:

@@ -409,7 +409,7 @@ class StudyApprovals:
         notes = []
         differing = {org for earlier in history.owners for org in set(earlier) ^ set(study.terms.owners)}
         if differing or study.owners_changed:
-            names = ", ".join(sorted(differing.union(study.former_owners))) or "the new owners"
+            names = ", ".join(sorted(differing.union(study.former_owners))) or Message.of("the new owners")
             template = (
                 "earlier queries pooled other data owners, so comparing results can reveal the sums of {owners}; "
                 "each site therefore applies the cell rules to its own rows"

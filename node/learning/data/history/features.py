@@ -193,7 +193,9 @@ def _notes(recipe: Recipe, step: Span, timeline: Timeline, series: Series, label
     if len(unplaced := timeline.numbers[~timeline.is_placed]):
         advice = ""
         if recipe.privacy and timeline.is_dates:
-            advice = "; a private job reads dates only as 2024-01-31 14:30, and only if they fit the column's `zone`"
+            advice = Message.of(
+                "; a private job reads dates only as 2024-01-31 14:30, and only if they fit the column's `zone`"
+            )
         yield Message.finding(
             "rows-without-history",
             "{rows_have} no valid {keys}, and so no history, such as row {row}{advice}",
@@ -213,7 +215,7 @@ def _notes(recipe: Recipe, step: Span, timeline: Timeline, series: Series, label
             keys=_keys(recipe, "and"),
             first=timeline.numbers[first[0]],
             second=timeline.numbers[second[0]],
-            exception=", except at night, when they count as a gap" if may_be_gap else "",
+            exception=Message.of(", except at night, when they count as a gap") if may_be_gap else "",
         )
     yield from _spacing_notes(recipe, step, series, len(timeline.times))
 

@@ -114,10 +114,21 @@ def _listed(recipe: Recipe, log: Rows, labels: Floats, ends: Indices, horizon: _
         )
     notes = []
     if len(selected) < (expected := len(ends) * horizon.steps):
-        text = f"the log lists only {len(selected):,} of {expected:,} future steps; append the others to forecast them"
+        text = Message.of(
+            "the log lists only {count:,} of {expected:,} future steps; append the others to forecast them",
+            count=len(selected),
+            expected=expected,
+        )
         notes.append(_omitted(text))
     if is_beyond.any():
-        notes.append(_omitted(f"left out the rows that are more than {recipe.horizon} after their group's last label"))
+        notes.append(
+            _omitted(
+                Message.of(
+                    "left out the rows that are more than {horizon} after their group's last label",
+                    horizon=recipe.horizon,
+                )
+            )
+        )
     for name in known:
         is_empty = log.is_missing(name)
         # A column such as the name of a holiday is usually empty.

@@ -78,7 +78,11 @@ def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str, *,
     reach = max(ages)
     if reach:
         is_early, short = lack_history(reach)
-        needs = f"the model's features look back {span_of(reach, kind_of(step))} in column {recipe.time}"
+        needs = Message.of(
+            "the model's features look back {span} in column {column}",
+            span=span_of(reach, kind_of(step)),
+            column=recipe.time,
+        )
         if len(short):
             # A new machine or product has a short series too. But if all are, the file is probably an extract.
             is_extract = lack_history(statistics.median_low(ages))[0].all()
@@ -114,12 +118,12 @@ def in_groups(recipe: Recipe, timeline: Timeline, groups: Indices, *, shows_ids:
     """
     if recipe.group is None:
         return ""
-    count = f" in {len(groups):,} of {len(np.unique(timeline.groups)):,} groups"
+    count = Message.of(" in {count:,} of {total:,} groups", count=len(groups), total=len(np.unique(timeline.groups)))
     if not shows_ids:
         return count
     names = [repr(name[:GROUP_CHARACTERS_MAX]) for name in timeline.ids.take(groups[:NAMED_GROUPS_MAX]).to_pylist()]
     more = ", ..." if len(groups) > len(names) else ""
-    return f"{count} ({', '.join(names)}{more})"
+    return count + f" ({', '.join(names)}{more})"
 
 
 def _ages(recipe: Recipe, step: Span, choose: Callable[[list[float]], float]) -> list[float]:

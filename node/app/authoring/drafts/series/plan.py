@@ -121,12 +121,15 @@ def _detected(structure: Structure, inputs: Sequence[Input], *, is_private: bool
     if isinstance(held_out, str):
         # The entry stays as a comment, in case the guess is wrong.
         inputs = [replace(one, why_not=_IS_GROUP) if one.name == held_out else one for one in inputs]
-        part = f"whole groups, by {held_out}"
+        part = Message.of("whole groups, by {held_out}", held_out=held_out)
     elif is_private:
-        note = f"{structure.evidence}, but a private job cannot split by time. Test its model on later rows"
+        note = Message.of(
+            "{evidence}, but a private job cannot split by time. Test its model on later rows",
+            evidence=structure.evidence,
+        )
         return SeriesPlan(tuple(inputs), notes=(note,))
     else:
-        part = "the latest rows"
+        part = Message.of("the latest rows")
     words = ["--time", structure.time]
     if structure.group is not None:
         words = ["--group", structure.group, *words]
