@@ -12,7 +12,7 @@ from starlette.requests import Request
 from node.app.text.member_lists import some_of
 from node.base.findings.acceptance import HOW_TO_ACCEPT
 from node.base.messages import SEVERITIES, Message, Remedy, render
-from node.web.remedies import Control
+from node.web.remedies import FIELD_NAMES, Control, control_of
 
 LANGUAGES = {"en": "English", "zh": "中文"}
 COOKIE = "lepton-language"
@@ -30,25 +30,26 @@ class Translations:
         self._templates = catalogue(language, "messages")
 
     def __call__(self, text: str, **facts: object) -> str:
-        """Translate `text` and fill its placeholders from `facts`."""
+        """Translate `text` and fill its placeholders from `facts`. A `Message` among them is translated too."""
+        if not facts and text not in self._texts:
+            return self.message(text)
         translated = self._texts.get(text, text)
-        return translated.format_map(facts) if facts else translated
+        shown = {name: self.message(fact) if isinstance(fact, Message) else fact for name, fact in facts.items()}
+        return translated.format_map(shown) if facts else translated
 
     def message(self, text: str, controls: Sequence[Control] = ()) -> str:
         """Translate a `Message` by its code, or else by its template. Plain text, such as a user's, stays as it is.
 
-        A command-line option that the page offers as one of its `controls` is replaced by that control's label.
+        A marked command-line option is never shown. It becomes the label of its control, or the name of its field.
+        `controls` are those that the page offers beside the message.
         """
         return render(text, partial(self._part, controls))
 
     def _part(self, controls: Sequence[Control], part: Message) -> str | None:
         if part.name == HOW_TO_ACCEPT and any(control.argument == "accept" for control in controls):
             return ""  # The checkboxes say it.
-        remedy = part.as_remedy() if controls else None
-        for control in controls if remedy else ():
-            if remedy == Remedy(control.argument, control.text):
-                label = self(control.label, column=control.column, value=control.value)
-                return f"“{label.rstrip('.。')}”"
+        if (remedy := part.as_remedy()) is not None:
+            return self._option(part, remedy, controls)
         if (template := self._translation_of(part)) is None:
             return None
         fields = {field.name: self.message(field, controls) for field in part.parts if _is_field(field)}
@@ -56,6 +57,18 @@ class Translations:
             return template.format_map(fields)
         except KeyError:
             return None  # The message was shortened, or another release stored it with other fields.
+
+    def _option(self, text: str, remedy: Remedy, controls: Sequence[Control]) -> str:
+        offered = (control for control in controls if remedy == Remedy(control.argument, control.text))
+        if (control := next(offered, None) or control_of(remedy)) is not None:
+            label = self(control.label, column=control.column, value=control.value)
+            return f"“{label.rstrip('.。')}”"
+        flag, _, placeholder = text.partition(" ")
+        name = self(FIELD_NAMES.get(remedy.argument, flag.removeprefix("--").replace("-", " ")))
+        if remedy.value is not None:
+            return f"“{name}: {remedy.value}”"
+        # A placeholder such as `sheet=NAME` shows the form of the value, unlike a bare `NAME`.
+        return f"“{name}: {placeholder}”" if "=" in placeholder else f"“{name}”"
 
     def _translation_of(self, part: Message) -> str | None:
         if part.kind not in ("text", *SEVERITIES) or not part.name:

@@ -37,7 +37,7 @@ from node.base.ml.metrics import format_metric
 from node.ledger.contracts.contract import is_text
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
 from node.web.permissions import Forbidden, User, roles_for, without_paths
-from node.web.remedies import controls_for
+from node.web.remedies import controls_for, places_for
 from node.web.sessions import is_api, may, user_of
 
 log = structlog.get_logger()
@@ -104,7 +104,7 @@ class Pages:
         self._templates.globals.update(exact_risks=EXACT_RISKS, without_exact=WITHOUT_EXACT)
         self._templates.globals.update(private_limits=PRIVATE_LIMITS, without_private=WITHOUT_PRIVATE)
         self._templates.tests.update(failing=is_failing, failing_everywhere=fails_everywhere, warning=is_warning)
-        self._templates.globals.update(roles_for=roles_for)
+        self._templates.globals.update(roles_for=roles_for, places_for=places_for)
         self._templates.tests.update(destructive=_is_destructive)
         self._templates.filters.update(
             utc=_utc,

@@ -15,7 +15,7 @@ from node.api.study import text as study_text
 from node.app.authoring.drafts.privacy import unit_warning
 from node.app.jobs import evaluation_text, protections, terms
 from node.base.findings.catalog import DECLARATIONS
-from node.base.messages import Message, recognize
+from node.base.messages import Message, recognize, without_label
 from node.engine.training.activities import ACTIVITIES
 from node.ledger.messages.endings import JOB_ENDINGS
 from node.tables import PersonColumn
@@ -67,6 +67,8 @@ def english():
     texts |= {sentence for _, sentence in connection_failures.FAILURES} | {
         title for title, _ in charts.METRICS.values()
     }
+    texts |= {*remedies.FLAG_LABELS.values(), *remedies.FIELD_NAMES.values()}
+    texts |= {place.label for place in remedies.PLACES.values()}
     texts |= {*remedies.LABELS.values(), *summary.LABELS, *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
     texts |= {*study_text.EXACT_RISKS, study_text.WITHOUT_EXACT, study_text.PRIVATE_LIMITS, study_text.WITHOUT_PRIVATE}
     texts |= {*inbox_items.declared("text"), sign_in.NOT_SIGNED_IN, *outcomes.ABSENCES.values()}
@@ -155,6 +157,37 @@ def test_a_message_without_a_code_is_translated_by_its_template_but_its_values_a
     assert "site" not in chinese
     assert "Cancel" in chinese
     assert Translations("zh").message(Message(", ").join(["Cancel"])) == "Cancel"
+
+
+@pytest.mark.parametrize(
+    ("option", "english", "chinese"),
+    [
+        (Message.remedy("omit", "age"), "“Take part without column age”", "“不使用列 age 参与”"),
+        (Message.remedy("data_set", "heart"), "“Data set: heart”", "“数据集: heart”"),
+        (Message.option("--read-as sheet=NAME"), "“Format hints: sheet=NAME”", "“格式提示: sheet=NAME”"),
+        (Message.option("--dataset NAME"), "“Data set”", "“数据集”"),
+        (Message.option("--no-trim-cohorts"), "“no trim cohorts”", "“no trim cohorts”"),
+    ],
+)
+def test_a_marked_option_is_shown_in_words(option, english, chinese):
+    message = Message.error("new", "use {option}", option=option)
+
+    assert Translations("en").message(message) == f"use {english}"
+    assert Translations("zh").message(message) == f"use {chinese}"
+
+
+def test_a_quoted_finding_is_translated_but_stops_nothing():
+    finding = Message.finding("quotes-escaped", "reworded")
+    quoted = Message.of("{cause}", cause=without_label(finding))
+
+    assert "文本可能被误读" in Translations("zh").message(quoted)
+    assert Message(quoted).findings == ()
+
+
+def test_one_of_a_codes_templates_is_found_whatever_quotes_its_values_need():
+    finding = Message.finding("format-detected", "column {column!r} is read as {name!r}", column="it's", name="its")
+
+    assert Translations("zh").message(finding) == "列“it's”被读作“its”"
 
 
 def test_warnings_about_repeating_ids_keep_no_english_fragment():

@@ -10,11 +10,12 @@ from node.analytics.data.reading import read_rows
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
 from node.app.daemon.studies.amendments import why_undecided
+from node.app.operations.table import form_actions
 from node.base.message_layouts import pack, unpack
 from node.base.messages import Message
 from node.learning.data.advice import missing_options
 from node.tables import SuspectedCode, describe_codes, file_source
-from node.web.remedies import controls_for
+from node.web.remedies import PLACES, Control, controls_for, places_for
 
 pytestmark = pytest.mark.tier("ci")
 
@@ -62,7 +63,7 @@ def test_a_text_among_numbers_can_be_declared_missing(tmp_path, column, cell):
 def test_a_suspected_code_of_a_job_is_missing_or_real(column):
     controls = controls_for(describe_codes([SuspectedCode(column, -9.5, 8)]), "jobs.approve")
 
-    assert controls == [(argument, f"{column}=-9.5", column, "-9.5") for argument in ("missing", "real")]
+    assert controls == [Control(argument, f"{column}=-9.5", column, "-9.5") for argument in ("missing", "real")]
 
 
 def test_a_column_that_another_study_omits_can_be_omitted_or_included():
@@ -84,3 +85,35 @@ def test_a_value_that_is_too_rare_to_quote_is_not_offered():
     message = missing_options("label", ["7", "9"], {"7": 1, "9": 50})
 
     assert [control.text for control in controls_for(message, "jobs.approve")] == ["label=9"]
+
+
+def test_a_flag_is_offered_only_by_a_form_that_has_it():
+    message = Message.of("pass {--outside-agreement}")
+
+    (control,) = controls_for(message, "requests.grant")
+
+    assert (control.field, control.text) == ("outside_agreement", "yes")
+    assert controls_for(message, "requests.refuse") == []
+
+
+def test_a_value_is_added_to_a_list_or_replaces_another():
+    message = Message(Message.remedy("read_as", "day-first"), Message.remedy("unit", "mrn"))
+
+    assert [control.field for control in controls_for(message, "jobs.approve")] == ["read_as[]", "unit"]
+
+
+def test_an_acceptance_names_the_right_that_it_needs():
+    message = Message.remedy("accept", "out-of-range:age")
+
+    assert [control.needs for control in controls_for(message, "jobs.new")] == ["jobs.approve"]
+    assert [control.needs for control in controls_for(message, "jobs.approve")] == [""]
+
+
+def test_an_advised_command_links_to_its_form():
+    notes = ["To end it, run: lepton permit stop 5be1c0de", "Run lepton data fetch east/a, or lepton keys rotate tls."]
+
+    assert [place.page for place in places_for(*notes, *notes)] == ["/permits?id=5be1c0de", "/data"]
+
+
+def test_every_linked_command_has_a_form():
+    assert [place.action for place in PLACES.values() if place.action not in form_actions()] == []
