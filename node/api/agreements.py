@@ -17,6 +17,7 @@ from node.api.shapes import Agreement
 from node.app.authoring.files.checks.data import agreement_problems
 from node.app.text.agreement_text import scope_rows, scope_rows_of
 from node.app.text.timestamps import until_text
+from node.app.text.words import word
 from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.types import Digest
@@ -161,21 +162,20 @@ class Agreements:
         id_ = Digest(bytes.fromhex(details["id"]))
         grants = await run_in_thread(lambda: agreed_grants(session, id_)) if grant else []
         calls: list[tuple[str, str, object]] = [("access", "grant-agreed", call) for call in grants]
-        action = "grant under this agreement"
+        action = Message.of("grant under this agreement")
         if not grant or session.settings.org in details["missing"]:
             calls.insert(0, ("agreements", "sign", Sign(id_)))
-            action = "sign this agreement"
+            action = Message.of("sign this agreement")
         if not calls:
-            return Outcome(
-                b"", True, 0, True, "", "", ("You have already signed and granted this, so nothing was sent.",)
-            )
+            note = Message.of("You have already signed and granted this, so nothing was sent.")
+            return Outcome(b"", True, 0, True, "", "", (note,))
         granted, findings = await run_in_thread(lambda: review_agreed(session, grants))
         findings += await run_in_thread(lambda: signature_findings(session, id_))
         rows = (*agreement_rows(details), ("action", action), *granted)
         with accepting(accept), commenting(comment):
             session.confirm(Question(rows, notes=tuple(dict.fromkeys(findings)), parties=tuple(details["parties"])))
             current, _ = await run_in_thread(lambda: review_agreed(session, grants))
-            require_unchanged("a data set", granted, current)
+            require_unchanged(Message.of("a data set"), granted, current)
             outcomes = [await session.submit(*call) for call in calls]
         for data, recipient in {(call.data, call.recipient) for call in grants if call.granted.releases_rows}:
             await note_withheld_key(session, data, recipient)
@@ -227,12 +227,22 @@ def _parse_versions(session: Session, data: Sequence[str], versions: Sequence[in
     for version in versions:
         name, _, number = str(version).strip().rpartition("@")
         if not re.fullmatch("[1-9][0-9]{0,8}", number):
-            raise InvalidArgument(f"{version!r} is not a version: write a number from 1, such as 2 or NAME@2")
+            raise InvalidArgument(
+                Message.of("{version!r} is not a version: write a number from 1, such as 2 or NAME@2", version=version)
+            )
         if not name and len(data) != 1:
-            raise InvalidArgument(f"say which data set version {number} belongs to: write NAME@{number}")
+            raise InvalidArgument(
+                Message.of("say which data set version {number} belongs to: write NAME@{number}", number=number)
+            )
         name = session.full_name(name) if name else data[0]
         if name not in data:
-            raise InvalidArgument(f"{version!r} is not a version of the agreement's data sets: {', '.join(data)}")
+            raise InvalidArgument(
+                Message.of(
+                    "{version!r} is not a version of the agreement's data sets: {names}",
+                    version=version,
+                    names=", ".join(data),
+                )
+            )
         numbers.setdefault(name, set()).add(int(number))
     return tuple(DataVersions(name, tuple(sorted(numbers[name]))) for name in sorted(numbers))
 
@@ -241,9 +251,13 @@ async def _warn_if_unregistered(session: Session, data: str, numbers: Sequence[i
     # One query for each name: a list would contain only the newest data sets.
     registered = await session.client.query(topics.SHARING, data=data)
     if not registered:
-        session.say(f"data set {data} is not registered yet; check the name")
+        session.say(Message.of("data set {data} is not registered yet; check the name", data=data))
     elif max(numbers, default=0) > registered[0]["version"]:
-        session.say(f"version {max(numbers)} of {data} is not registered yet; check the number")
+        session.say(
+            Message.of(
+                "version {number} of {data} is not registered yet; check the number", number=max(numbers), data=data
+            )
+        )
 
 
 def _terms_rows(terms: Terms) -> tuple[tuple[str, str], ...]:
@@ -252,7 +266,7 @@ def _terms_rows(terms: Terms) -> tuple[tuple[str, str], ...]:
         ("parties", " ".join(terms.parties)),
         ("data", " ".join(terms.data)),
         ("purposes", "; ".join(terms.purposes)),
-        ("operations", " ".join(operation.name.lower() for operation in terms.operations)),
+        ("operations", Message(" ").join(word(operation.name.lower()) for operation in terms.operations)),
         *scope_rows_of(terms),
         ("until", until_text(terms.expires_ms)),
         ("conditions", terms.conditions),
@@ -264,13 +278,13 @@ def agreement_rows(agreement: Agreement) -> tuple[tuple[str, str], ...]:
     withdrawal = agreement["withdrawn"]
     rows = (
         ("title", agreement["title"]),
-        ("state", agreement["state"]),
+        ("state", word(agreement["state"])),
         ("parties", " ".join(agreement["parties"])),
         ("signed", ", ".join(f"{signature['org']} ({signature['at']})" for signature in agreement["signed"])),
         ("missing", " ".join(agreement["missing"])),
         ("data", " ".join(agreement["data"])),
         ("purposes", "; ".join(agreement["purposes"])),
-        ("operations", " ".join(agreement["operations"])),
+        ("operations", Message(" ").join(map(word, agreement["operations"]))),
         *scope_rows(
             agreement["data"],
             agreement["versions"],

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from node.api.errors import InvalidArgument
 from node.app.authoring.files.checks.values import text_problems
 from node.app.text.timestamps import END_OF_DAY_MS
+from node.base.messages import Message
 from node.base.types import Digest, OrgId, is_org_id
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import WHY_CHARACTERS_MAX
@@ -19,7 +20,7 @@ def require_none(problems: Iterator[str]) -> None:
 
 def check_reason(why: str, characters_max: int = WHY_CHARACTERS_MAX) -> None:
     """Validate the reason for a refusal, revocation or withdrawal."""
-    require_none(text_problems("the reason", why, characters_max))
+    require_none(text_problems(Message.of("the reason"), why, characters_max))
 
 
 def parse_org(text: str) -> OrgId:

@@ -12,6 +12,7 @@ from typing import Final
 
 from node.api.errors import InvalidArgument
 from node.api.shapes import Agreement
+from node.base.messages import Message
 from node.base.types import Digest
 
 _SALT_BYTES: Final = 16
@@ -43,15 +44,18 @@ def salted_digest(document: Path | str | None, sha256: str, salt: str) -> Digest
     if not sha256 and not salt:
         return None
     if not sha256:
-        raise InvalidArgument("a salt needs its document; give that too")
+        raise InvalidArgument(Message.of("a salt needs its document; give that too"))
     if not re.fullmatch("[0-9a-f]{64}", sha256):
         raise InvalidArgument("the document's SHA-256 must be 64 hexadecimal digits")
     if sha256 == hashlib.sha256().hexdigest():
-        raise InvalidArgument("the document is empty; check the file")
+        raise InvalidArgument(Message.of("the document is empty; check the file"))
     if not re.fullmatch(f"[0-9a-f]{{{_SALT_DIGITS}}}", salt):
         raise InvalidArgument(
-            f"a document needs a salt of {_SALT_DIGITS} hexadecimal digits, which the agreement's drafter chooses at "
-            "random and sends to the other parties"
+            Message.of(
+                "a document needs a salt of {count} hexadecimal digits, which the agreement's drafter chooses at "
+                "random and sends to the other parties",
+                count=_SALT_DIGITS,
+            )
         )
     return Digest(hashlib.sha256(f"{salt} {sha256}".encode()).digest())
 
@@ -63,11 +67,19 @@ def require_cited(agreement: Agreement, digest: Digest | None) -> None:
     drafter = agreement["drafter"]
     if digest is None:
         raise InvalidArgument(
-            f"the agreement cites a document, so signing needs that file and its salt. Ask {drafter} for both"
+            Message.of(
+                "the agreement cites a document, so signing needs that file and its salt. Ask {org} for both",
+                org=drafter,
+            )
         )
     if not agreement["document"]:
-        raise InvalidArgument(f"the agreement cites no document. If it should, ask {drafter} to draft it again")
+        raise InvalidArgument(
+            Message.of("the agreement cites no document. If it should, ask {org} to draft it again", org=drafter)
+        )
     raise InvalidArgument(
-        f"the file and salt don't match the document that the agreement cites. Ask {drafter} for both again: "
-        "opening and saving a file can change its bytes"
+        Message.of(
+            "the file and salt don't match the document that the agreement cites. Ask {org} for both again: "
+            "opening and saving a file can change its bytes",
+            org=drafter,
+        )
     )

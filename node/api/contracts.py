@@ -12,9 +12,10 @@ from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.app.text.timestamps import iso
-from node.app.text.units import counted
+from node.app.text.words import word
 from node.base.codec import encode
 from node.base.findings.acceptance import accepting
+from node.base.messages import Message
 from node.base.names import is_org_id
 from node.base.types import ZERO_DIGEST, Height
 from node.edge.rpc import Outcome, topics
@@ -58,10 +59,10 @@ class InvalidContract(InvalidArgument):
     """A contract file has invalid conditions. `troubles` lists the errors."""
 
     def __init__(self, file: Path, troubles: "Sequence[FileProblem]") -> None:
-        errors = (f"rule {problem.rule}: {problem.words}" if problem.rule else problem.words for problem in troubles)
-        super().__init__(
-            "\n".join([f"{file} cannot be deployed: {counted(len(troubles), 'error')} to correct", *errors])
-        )
+        heading = Message.of("{file} cannot be deployed: 1 error to correct", file=file)
+        if len(troubles) > 1:
+            heading = Message.of("{file} cannot be deployed: {count} errors to correct", file=file, count=len(troubles))
+        super().__init__(Message("\n").join([heading, *map(_problem_text, troubles)]))
         self.file = file
         self.troubles = troubles
 
@@ -71,7 +72,13 @@ class FailedCases(InvalidArgument):
 
     def __init__(self, tested: Tested) -> None:
         names = ", ".join(result.case.name for result in tested.failed)
-        super().__init__(f"nothing was published: {len(tested.failed)} of its example cases fail ({names})")
+        super().__init__(
+            Message.of(
+                "nothing was published: {count} of its example cases fail ({names})",
+                count=len(tested.failed),
+                names=names,
+            )
+        )
         self.tested = tested
 
 
@@ -127,7 +134,7 @@ class Contracts:
         """
         examined = await run_in_thread(lambda: self._examine(Path(file), future_members))
         with accepting(accept):
-            return await self._publish(examined, "deploy", Deploy(examined.tested.file.rules), "the next block")
+            return await self._publish(examined, "deploy", Deploy(examined.tested.file.rules))
 
     async def upgrade(
         self,
@@ -145,11 +152,10 @@ class Contracts:
             future_members: Names that the rules may use although no such member has joined yet.
             accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
         """
-        when = "the next block" if from_height is None else f"height {from_height:,}"
         examined = await run_in_thread(lambda: self._examine(Path(file), future_members))
         call = Upgrade(examined.tested.file.rules, Height(from_height or 0))
         with accepting(accept):
-            return await self._publish(examined, "upgrade", call, when)
+            return await self._publish(examined, "upgrade", call)
 
     async def get(self, contract: str, *, version: int | None = None) -> dict[str, Any]:
         """Return a contract with its recent versions, or only `version`. Raises `DaemonRefused` if it is unknown."""
@@ -163,8 +169,9 @@ class Contracts:
     def _examine(self, file: Path, future_members: Sequence[str]) -> _Examined:
         # Imported lazily: they load every contract.
         from node.app.authoring.files.rules.mistakes import warnings_about
+        from node.app.authoring.files.rules.rulesfile import FileProblem
         from node.app.consent.entries.shown import Shown
-        from node.app.consent.lifecycle.rule_preview import Preview, known_members, known_texts
+        from node.app.consent.lifecycle.rule_preview import Preview, known_members, known_texts, unknown_data
         from node.app.consent.lifecycle.store import journal_of
         from node.app.folder.stored_ledger import stored_ledger
         from node.app.folder.vaults import own_records
@@ -182,6 +189,12 @@ class Contracts:
             texts_of = partial(known_texts, state, self._session.settings.org_id)
             tested = _tested(file, {*members, *future_members}, texts_of)
             org = self._session.settings.org_id
+            if names := unknown_data(state, org, tested.file.rules):
+                words = Message.of(
+                    "You have no data set {names}. Correct its name, or add it before you deploy the contract.",
+                    names=", ".join(names),
+                )
+                raise InvalidContract(file, [FileProblem("unknown-data", words)])
             shown = Shown(org, state, journal_of(folder).read(), own_records(folder, org))
             preview = Preview(shown, tested.compiled, future_members, time.time_ns() // 1_000_000)
             return _Examined(tested, tuple(preview.decisions()), tuple(preview.notes()))
@@ -205,21 +218,32 @@ class Contracts:
         if rejection is None:
             return None
         code, reason = rejection
-        return f"{refusal_message('rules', code, reason)} ({code})"
+        return Message(refusal_message("rules", code, reason), f" ({code})")
 
-    async def _publish(self, examined: _Examined, method: str, call: Deploy | Upgrade, when: str) -> Outcome:
+    async def _publish(self, examined: _Examined, method: str, call: Deploy | Upgrade) -> Outcome:
         tested = examined.tested
         if tested.failed:
             raise FailedCases(tested)
         rejection = await run_in_thread(lambda: self._rejection(method, call))
         # A single approver gets the ledger's own answer at once.
         if rejection is not None and (await self._session.client.status()).get("approvers") == 2:
-            raise InvalidArgument(f"nothing was approved: {rejection}")
+            raise InvalidArgument(Message.of("nothing was approved: {reason}", reason=rejection))
         rules = call.rules
-        rows = [(str(i), line.when, line.then.name.lower(), line.words) for i, line in enumerate(rules.lines, start=1)]
-        rows.append(("0", "otherwise", rules.otherwise.then.name.lower(), rules.otherwise.words))
-        subject = f"{rules.name} decides requests for {', '.join(rules.data)} from {when} on"
-        dates = [f"dates.{date.name} is {iso(date.time_ms)}." for date in rules.dates]
+        rows = [
+            (str(number), line.when, word(line.then.name.lower()), line.words)
+            for number, line in enumerate(rules.lines, start=1)
+        ]
+        rows.append(("0", Message.of("otherwise"), word(rules.otherwise.then.name.lower()), rules.otherwise.words))
+        start = Message.of("the next block")
+        if isinstance(call, Upgrade) and call.from_height:
+            start = Message.of("height {height:,}", height=call.from_height)
+        subject = Message.of(
+            "{name} decides requests for {data} from {start} on",
+            name=rules.name,
+            data=", ".join(rules.data),
+            start=start,
+        )
+        dates = [Message.of("dates.{name} is {time}.", name=date.name, time=iso(date.time_ms)) for date in rules.dates]
         notes = (*_decision_notes(examined.decisions), *dates, *examined.notes)
         self._session.confirm(Question(tuple(rows), subject, ("line", "when", "then", "reason"), notes=notes))
         return await self._session.submit("rules", method, call)
@@ -248,9 +272,9 @@ def decision_rows(decisions: Sequence[ContractDecision]) -> Iterator[tuple[str, 
         if purpose is not None:
             words = f'"{purpose}"'
         elif (data, member) in specific:
-            words = "other"
+            words = Message.of("other")
         else:
-            words = "any"
+            words = Message.of("any")
         yield data, member, words, {entry["operation"]: entry["decision"] for entry in row}
 
 
@@ -281,6 +305,12 @@ def case_json(result: "CaseResult") -> ContractCase:
     }
 
 
+def _problem_text(problem: "FileProblem") -> str:
+    if not problem.rule:
+        return problem.words
+    return Message.of("rule {number}: {problem}", number=problem.rule, problem=problem.words)
+
+
 def _data_title(entry: ContractDecision) -> str:
     versions = ", ".join(f"v{number}" for number in entry["earlier_versions"])
     return f"{entry['data']} {versions}".rstrip()
@@ -288,8 +318,14 @@ def _data_title(entry: ContractDecision) -> str:
 
 def _decision_notes(decisions: Sequence[ContractDecision]) -> Iterator[str]:
     for data, member, purpose, by_operation in decision_rows(decisions):
-        cells = ", ".join(f"{decision} {operation}" for operation, decision in by_operation.items())
-        yield f"{TODAY} {member} on {data} (purpose: {purpose}): {cells}."
+        cells = [Message(word(decision), " ", word(operation)) for operation, decision in by_operation.items()]
+        yield Message.of(
+            "Today's decisions for {member} on {data} (purpose: {purpose}): {cells}.",
+            member=member,
+            data=data,
+            purpose=purpose,
+            cells=Message(", ").join(cells),
+        )
 
 
 def _member_names(names: Sequence[str]) -> Sequence[str]:
@@ -297,7 +333,9 @@ def _member_names(names: Sequence[str]) -> Sequence[str]:
     for name in names:
         if not is_org_id(name):
             raise InvalidArgument(
-                f"{name!r} cannot be a member's name: write one name, in lower case and without spaces"
+                Message.of(
+                    "{name!r} cannot be a member's name: write one name, in lower case and without spaces", name=name
+                )
             )
     return names
 

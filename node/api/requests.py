@@ -14,6 +14,7 @@ from node.api.shapes import GrantReview, Request
 from node.app.authoring.files.checks.data import request_problems
 from node.app.folder.settings import Folder
 from node.app.text.grant_text import terms_rows
+from node.app.text.words import words as listed_words
 from node.base.findings.acceptance import accepting
 from node.base.locks import waiting_for_lock
 from node.base.messages import Message
@@ -81,7 +82,9 @@ class Requests:
         session = self._session
         agreement_id = await session.find("agreement", agreement) if agreement else None
         if not (operations := parse_operations(operation)):
-            raise InvalidArgument("name at least one operation: train, evaluate, statistics, download or compute")
+            raise InvalidArgument(
+                Message.of("name at least one operation: train, evaluate, statistics, download or compute")
+            )
         widest, *also = operations
         asked = access.Ask(data, purpose, widest, agreement_id, words)
         if also:
@@ -96,8 +99,8 @@ class Requests:
             ("requester", session.settings.org),
             ("data", data),
             ("purpose", purpose),
-            ("operation", ", ".join(access.operation_names(operations))),
-            ("agreement", "none" if call.agreement is None else call.agreement.hex()),
+            ("operation", listed_words(access.operation_names(operations))),
+            ("agreement", Message.of("none") if call.agreement is None else call.agreement.hex()),
             ("message", words),
         )
         warnings = await run_in_thread(lambda: request_warnings(session, call))
@@ -177,7 +180,9 @@ class Requests:
         terms = review["terms"]
         if beneficiaries:
             await session.require_members(terms["beneficiaries"] or ())
-        action = "grant this request outside any agreement" if outside_agreement else "grant this request"
+        action = Message.of("grant this request")
+        if outside_agreement:
+            action = Message.of("grant this request outside any agreement")
         method = "grant-terms" if isinstance(call, access.GrantOnTerms) else "grant"
         with accepting(accept), commenting(comment):
             self._confirm_and_get_id(
@@ -197,7 +202,7 @@ class Requests:
     async def refuse(self, request: str, why: str) -> Outcome:
         """Refuse a request for a data set of this member. All members can read `why`."""
         check_reason(why)
-        id_ = self._confirm_and_get_id(await self.get(request), f"refuse this request: {why}")
+        id_ = self._confirm_and_get_id(await self.get(request), Message.of("refuse this request: {why}", why=why))
         return await self._session.submit("access", "refuse", access.Refuse(id_, why))
 
     async def revoke(self, request: str, why: str, *, with_derived: bool = False) -> Outcome:
@@ -223,7 +228,7 @@ class Requests:
             ("data", request["data"]),
             ("requester", request["requester"]),
             ("purpose", request["purpose"]),
-            ("requested", ", ".join(request["operations"])),
+            ("requested", listed_words(request["operations"])),
             ("agreement", request["agreement"]),
             ("message", request["words"]),
         )

@@ -121,7 +121,7 @@ class Sharing:
             existing is not None and existing["state"] == "here" and grant_id.hex() not in ("", existing["basis"])
         )
         if existing is None or existing["why"] or has_new_grant:
-            wanted = str(version or "the latest that your grant covers")
+            wanted = str(version) if version else Message.of("the latest that your grant covers")
             rows = (("fetched", data), ("version", wanted), ("by", session.settings.org))
             session.confirm(Question(rows, parties=(data.partition("/")[0],)))
         arrival = await session.client.fetch_data(data, grant_id, version)

@@ -1,23 +1,28 @@
 """The pages of access contracts: a deployed one, and the editor that checks one before its deployment."""
 
-from typing import Any
+import secrets
+from dataclasses import dataclass
+from typing import Any, Final
 
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import RedirectResponse, Response
 
 from node.api import Member
 from node.api.contracts import decision_rows
 from node.app.authoring.files.rules.templates import TEMPLATES, template_text
 from node.base.config_files import parse_toml
 from node.base.errors import EXPLAINED
+from node.base.messages import Message
 from node.core.permits import Kind, Name
 from node.web.actions import form_fields
 from node.web.contract_text import contract_text
 from node.web.data import OPERATIONS
 from node.web.dispatch import perform
-from node.web.pages import PageData, Pages
-from node.web.permissions import without_paths
-from node.web.sessions import may
+from node.web.pages import PageData
+from node.web.permissions import User, without_paths
+from node.web.sessions import may, user_of
+
+DRAFTS_MAX: Final = 64
 
 
 async def contract(member: Member, request: Request) -> PageData:
@@ -31,48 +36,80 @@ async def contract(member: Member, request: Request) -> PageData:
     return PageData("contract.html", details["contract"], {"contract": details, "is_own": is_own, "permit": permit})
 
 
-async def editor(member: Member, request: Request) -> PageData:
-    """The page `/contracts/edit`, which starts from `?contract=OWNER/NAME` or `?template=NAME`."""
-    text = ""
+@dataclass(frozen=True, slots=True)
+class _Draft:
+    """What the editor has sent to be checked."""
+
+    text: str
+    future_members: tuple[str, ...] = ()
+
+
+class Editor:
+    """The page `/contracts/edit`. Each check gets an address, to which Cancel, Back and a reload can return."""
+
+    def __init__(self) -> None:
+        self._drafts: dict[tuple[User | None, str], _Draft] = {}
+
+    async def page(self, member: Member, request: Request) -> PageData:
+        """Start from `?contract=OWNER/NAME` or `?template=NAME`, or show the check of `?draft=TOKEN`."""
+        query = request.query_params
+        if "draft" not in query:
+            return _editor_page(_Draft(await _first_text(member, request)))
+        draft = self._drafts.get((user_of(request), query["draft"]))
+        if draft is None:
+            error = Message.of("This draft is no longer available. Paste the contract again.")
+            return _editor_page(_Draft(""), error=error)
+        return await _checked_page(member, request, draft)
+
+    async def check(self, request: Request) -> Response:
+        """Keep the text that the editor has sent, and redirect to its check."""
+        fields = dict(await form_fields(request))
+        future_members = fields.get("future_members[lines]", "").split()
+        token = secrets.token_urlsafe(12)
+        self._drafts[user_of(request), token] = _Draft(fields.get("text", ""), tuple(future_members))
+        while len(self._drafts) > DRAFTS_MAX:
+            del self._drafts[next(iter(self._drafts))]
+        return RedirectResponse(f"/contracts/edit?draft={token}", 303)
+
+
+async def _first_text(member: Member, request: Request) -> str:
     if name := request.query_params.get("contract"):
         versions = (await member.contracts.get(name))["history"]
         # The version that closes a contract has no data sets and no rules.
-        text = contract_text(max(versions, key=lambda version: (bool(version["data"]), version["version"])))
-    elif (template := request.query_params.get("template", "")) in TEMPLATES:
-        text = template_text(template)
-    return PageData("contract_editor.html", "Write a contract", _editor_facts(text, []), is_live=False)
+        return contract_text(max(versions, key=lambda version: (bool(version["data"]), version["version"])))
+    template = request.query_params.get("template", "")
+    return template_text(template) if template in TEMPLATES else ""
 
 
-async def check(pages: Pages, request: Request) -> Response:
-    """Show the editor again, with the errors or the decisions of the text that it has sent."""
-    fields = dict(await form_fields(request))
-    text = fields.get("text", "")
-    future_members = fields.get("future_members", "").replace(",", " ").split()
-    facts = _editor_facts(text, future_members)
+async def _checked_page(member: Member, request: Request, draft: _Draft) -> PageData:
+    arguments = {"text": draft.text, "future_members": list(draft.future_members)}
     try:
-        facts["check"] = await perform(
-            request, "contracts.check", {"text": text, "future_members": future_members}, "", []
-        )
+        check = await perform(request, "contracts.check", arguments, "", [])
     except EXPLAINED as error:
-        facts["error"] = without_paths(request, str(error))
-    else:
-        member = request.app.state.member
-        name = parse_toml(text.removeprefix("\N{BYTE ORDER MARK}"))["name"]
-        full_name = f"{(await member.status())['org']}/{name}"
-        deployed = (await member.contracts.list())["contracts"]
-        facts["is_deployed"] = any(entry["contract"] == full_name for entry in deployed)
-        facts["decisions"] = list(decision_rows(facts["check"]["decisions"]))
-        facts["operations"] = OPERATIONS
-    return pages.render(request, "contract_editor.html", "Write a contract", facts)
+        return _editor_page(draft, error=without_paths(request, str(error)))
+    name = parse_toml(draft.text.removeprefix("\N{BYTE ORDER MARK}"))["name"]
+    full_name = f"{(await member.status())['org']}/{name}"
+    deployed = (await member.contracts.list())["contracts"]
+    return _editor_page(
+        draft,
+        check=check,
+        is_deployed=any(entry["contract"] == full_name for entry in deployed),
+        decisions=list(decision_rows(check["decisions"])),
+        operations=OPERATIONS,
+    )
 
 
-def _editor_facts(text: str, future_members: list[str]) -> dict[str, Any]:
-    return {"text": text, "future_members": future_members, "templates": TEMPLATES, "check": None, "error": ""}
+def _editor_page(draft: _Draft, **facts: object) -> PageData:
+    defaults = {"draft": draft, "templates": TEMPLATES, "check": None, "error": ""}
+    return PageData("contract_editor.html", "Write a contract", defaults | facts, is_live=False)
 
 
 async def _permit_of(member: Member, details: dict[str, Any]) -> str:
-    """The id of a permit whose stop closes the contract, or empty if there is none."""
-    if details.get("stopped_here"):
+    """The id of a permit whose stop closes the contract, or empty if nothing is left to close."""
+    if all(version["status"] not in ("active", "scheduled") for version in details["history"]):
         return ""
     ids = {Name.of(Kind.RULE, details["contract"], version["version"]).id for version in details["history"]}
-    return next((permit["id"] for permit in await member.permits.list() if permit["id"] in ids), "")
+    # A version that only refuses has no permit, but stopping an earlier one closes the whole contract.
+    permits = [permit for permit in await member.permits.list(all=True) if permit["id"] in ids]
+    permits.sort(key=lambda permit: permit["state"] != "active")
+    return permits[0]["id"] if permits else ""

@@ -11,8 +11,10 @@ from node.api.datasets.catalog_overview import overview
 from node.api.membership.readers import readers_notes
 from node.app.consent.datasets.intermediates import intermediates
 from node.app.consent.datasets.outdated import derivations_of
+from node.app.consent.entries import declines
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
+from node.app.text.grant_text import end_text
 from node.base.threads import run_in_thread
 from node.base.types import OrgId, data_owner
 from node.edge.rpc.data_shapes import GrantReview
@@ -21,6 +23,7 @@ from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
 from node.web.decisions import people
 from node.web.pages import PageData
+from node.web.request_text import reason_text
 from node.web.sessions import may
 
 OPERATIONS = tuple(operation.name.lower() for operation in Operation)
@@ -33,6 +36,8 @@ async def data(member: Member, request: Request) -> PageData:
     )
     org, budgets = status["org"], await member.privacy.show()
     results = await _results(request, org)
+    orgs = await _other_members(member, org)
+    grants = [grant for data_set in sets for grant in data_set["grants"]]
     return PageData(
         "data.html",
         "Data",
@@ -42,7 +47,7 @@ async def data(member: Member, request: Request) -> PageData:
             "others": [data_set for data_set in sets if data_set["owner"] != org],
             "stored": await _stored(request, org),
             "paused": list(status.get("paused_data", ())) if may(request, "data.resume") else [],
-            "grants": [grant for data_set in sets for grant in data_set["grants"]],
+            "grants": grants,
             "uses": await _uses(member, request),
             "traced": await _traced(request, org),
             "results": results,
@@ -54,7 +59,10 @@ async def data(member: Member, request: Request) -> PageData:
             "deletions": ids_of(await member.inbox(), "deletion") if may(request, "data.remove") else (),
             "linkages": await member.linkages.list(),
             "operations": OPERATIONS,
-            "orgs": await _other_members(member, org),
+            "orgs": orgs,
+            # A suspended or removed member keeps its grants until they are revoked.
+            "recipients": sorted({*orgs, *(grant["recipient"] for grant in grants)} - {org}),
+            "end_text": end_text,
         },
     )
 
@@ -77,7 +85,8 @@ async def request(member: Member, request: Request) -> PageData:
     """The page `/requests/ID`."""
     access, status = await asyncio.gather(member.requests.get(request.path_params["request"]), member.status())
     org = status["org"]
-    terms = access["terms"] if access["state"] in ("granted", "revoked") or access["fetches"] else None
+    was_granted = access["state"] in ("granted", "revoked") and access["status"] not in ("waiting", "refused")
+    terms = access["terms"] if was_granted or access["fetches"] else None
     operations = access["operations"] if terms is None else terms["operations"]
     owner = access["data"].partition("/")[0]
     review = None
@@ -87,7 +96,10 @@ async def request(member: Member, request: Request) -> PageData:
     facts = {
         "request": access,
         "org": org,
+        "why_text": reason_text(access["why"]),
+        "is_not_admitted": access["why"] == declines.NOT_ADMITTED,
         "terms": terms,
+        "end_text": end_text,
         "releases_rows": any(Operation[name.upper()] in ROW_OPERATIONS for name in operations),
         "review": review,
         "obstacle": obstacle,
@@ -102,9 +114,11 @@ async def agreement(member: Member, request: Request) -> PageData:
     """The page `/agreements/ID`."""
     terms, status = await asyncio.gather(member.agreements.get(request.path_params["agreement"]), member.status())
     has_own_data = any(data_owner(data) == status["org"] for data in terms["data"])
+    is_open = terms["state"] not in ("withdrawn", "expired")
     facts = {
         "agreement": terms,
-        "may_grant": has_own_data and bool(terms["recipients"]) and not terms["withdrawn"],
+        "is_open": is_open,
+        "may_grant": has_own_data and bool(terms["recipients"]) and is_open,
         "org": status["org"],
         "readers": await _readers(request, terms["parties"]),
         "people": await people(member, request, terms["id"], terms["drafter"]),

@@ -4,7 +4,6 @@ import asyncio
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 
 import uvicorn
@@ -99,6 +98,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
     def slow(path: str, endpoint: Endpoint, action: str) -> Route:
         return Route(path, SlowReads(reads, pages.notice).endpoint(endpoint), name=action)
 
+    editor = contracts.Editor()
     return [
         page("/", overview.now, "pages.overview"),
         page("/jobs", jobs.job_list, "pages.jobs"),
@@ -127,8 +127,8 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         page("/agreements/{agreement}", data.agreement, "pages.data"),
         # A form returns to these if it has created nothing yet.
         *(page(path, data.data, "pages.data") for path in ("/requests/", "/agreements/", "/linkages/")),
-        page("/contracts/edit", contracts.editor, "contracts.check"),
-        Route("/contracts/edit", partial(contracts.check, pages), methods=["POST"], name="contracts.check"),
+        page("/contracts/edit", editor.page, "contracts.check"),
+        Route("/contracts/edit", editor.check, methods=["POST"], name="contracts.check"),
         page("/contracts/{owner}/{name}", contracts.contract, "pages.data"),
         page("/linkages/{linkage}", linkages.linkage, "pages.data"),
         page("/resources", resources.resources, "pages.resources"),

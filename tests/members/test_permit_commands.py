@@ -144,8 +144,8 @@ async def test_a_stopped_member_is_blocked_until_its_keys_are_confirmed(tmp_path
         await member.permits.stop(pin["id"])
 
         assert [permit["blocked"] for permit in await member.permits.list()] == [[M2]]
-        assert (await member.data.list())[0]["grants"][0]["state"] == "lapsed"
-        assert "lapsed" in await command(cluster, "data", "requests")
+        assert (await member.data.list())[0]["grants"][0]["state"] == "blocked"
+        assert "blocked" in await command(cluster, "data", "requests")
         await member.permits.confirm(pin["id"])
         assert f"organisation key: {key.hex()}" in questions[0].notes
         assert [permit["blocked"] for permit in await member.permits.list()] == [[]]

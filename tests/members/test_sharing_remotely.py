@@ -179,7 +179,8 @@ async def test_forms_check_deploy_upgrade_and_stop_a_contract(sites):
     async with sites(people=2) as (owner, recipient), recipient.client("api", "admin") as api:
 
         async def check(text, browser=owner.admin):
-            return (await browser.open("/contracts/edit", {"text": text}))[2]
+            _, headers, _ = await browser.open("/contracts/edit", {"text": text})
+            return (await browser.open(headers["Location"]))[2]
 
         async def decision(purpose):
             asked = await api.requests.ask("m1/rows", purpose=purpose, operation="statistics")
@@ -193,21 +194,21 @@ async def test_forms_check_deploy_upgrade_and_stop_a_contract(sites):
         assert "Only an admin can deploy" in await check(CONTRACT, owner.approver)
         form = await check(CONTRACT)
         assert "m2 m1/rows any refuse refuse allow refuse refuse m3" in text_of(form)
-        question, _ = await owner.submit(form, "contracts.deploy")
+        question, _ = await owner.submit(form, "contracts.deploy", {"text": CONTRACT})
         assert 'requester == "m2"' in question
         assert await decision("before") == "waiting"
         assert 'requester == "m2"' in await owner.confirm_as_second()
         assert await decision("deployed") == "granted"
 
         assert CONTRACT in html.unescape(await owner.page("/contracts/edit?contract=m1/rows-access"))
-        await owner.submit(await check(CONTRACT.replace("m2", "m3")), "contracts.upgrade")
+        await owner.submit(await check(CONTRACT), "contracts.upgrade", {"text": CONTRACT.replace("m2", "m3")})
         await owner.confirm_as_second()
         assert await decision("upgraded") == "refused"
 
         path = "/contracts/m1/rows-access"
         assert "/do/permits.stop" not in await recipient.page(path)
         await owner.submit(await owner.page(path), "permits.stop", browser=owner.approver)
-        assert "stopped here" in await owner.page(path)
+        assert "m1/rows-access closed" in text_of(await owner.page(path))
         assert await decision("stopped") == "waiting"
 
 

@@ -404,6 +404,6 @@ async def test_the_grant_prompt_says_who_gets_the_rows_and_the_data_page_shows_g
 
         page = " ".join(re.sub(r"<[^>]*>", " ", (await browser.open("/data"))[2]).split())
 
-        assert "m1/rows m2 statistics granted data stays with the owner 0" in page
-        assert "m1/rows m2 train granted key prepared: version 1 1" in page
+        assert "m1/rows granted m2 statistics data stays with the owner 0" in page
+        assert "m1/rows granted m2 train key prepared: version 1 1" in page
         assert "m2 m2 (1)" in page

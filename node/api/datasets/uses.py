@@ -90,7 +90,7 @@ def remaining_uses(
         in_use = f", in use by {users}" if users else ""
         yield f"version {other.number} stays in your vault{in_use}. To delete it too, run: " + command
     for grant in read_grants(state, org):
-        if grant["data"] == deleted.data and grant["state"] == "granted" and grant["recipient"] != org:
+        if grant["data"] == deleted.data and grant["state"] in ("granted", "blocked") and grant["recipient"] != org:
             is_request = grant["operation"] != "any"
             command = (
                 f"revoke {grant['id'][:8]} --why REASON"

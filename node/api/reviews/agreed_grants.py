@@ -11,6 +11,7 @@ from node.app.consent.entries.grant_terms import agreed_basis
 from node.app.consent.entries.sharing_review import grant_review
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
+from node.base.messages import Message
 from node.base.types import ZERO_DIGEST, Digest, data_owner
 from node.ledger.contracts import access, agreements, sharing
 from node.ledger.contracts.access.validation import is_granted
@@ -24,18 +25,25 @@ def agreed_grants(session: Session, id_: Digest) -> list[access.GrantAgreed]:
         terms = access.agreement_terms(shown.state, id_)
         if terms is None or terms.recipients is None:
             raise InvalidArgument(
-                "only an agreement that names its recipients can grant. Sign it without granting, and grant the "
-                "parties' requests instead"
+                Message.of(
+                    "only an agreement that names its recipients can grant. Sign it without granting, and grant the "
+                    "parties' requests instead"
+                )
             )
         own = [data for data in terms.data if data_owner(data) == shown.org]
         recipients = [org for org in terms.recipients if org != shown.org]
         if not own or not recipients:
-            raise InvalidArgument("the agreement gives none of your data to another party, so sign it without granting")
+            raise InvalidArgument(
+                Message.of("the agreement gives none of your data to another party, so sign it without granting")
+            )
         columns = {data: _columns(session, shown.state, terms, data) for data in own}
         if not any(columns.values()):
             raise InvalidArgument(
-                f"nothing was granted, because your vault has no covered version of {own[0]}, whose columns a grant "
-                "must list. You can sign without granting, and repeat this command once the data set exists"
+                Message.of(
+                    "nothing was granted, because your vault has no covered version of {data}, whose columns a grant "
+                    "must list. You can sign without granting, and grant once the data set exists",
+                    data=own[0],
+                )
             )
         calls = []
         for data, recipient, purpose in product(own, recipients, terms.purposes):
@@ -45,7 +53,12 @@ def agreed_grants(session: Session, id_: Digest) -> list[access.GrantAgreed]:
                 calls.append(call)
     for data in own:
         if not columns[data]:
-            session.say(f"{data} is not granted, because your vault has no covered version. Repeat this once it has")
+            session.say(
+                Message.of(
+                    "{data} is not granted, because your vault has no covered version. Repeat this once it has",
+                    data=data,
+                )
+            )
     return calls
 
 
@@ -57,9 +70,12 @@ def review_agreed(session: Session, calls: Sequence[access.GrantAgreed]) -> tupl
     for data, review in {review.data: review for review in reviews}.items():
         recipients = ", ".join(dict.fromkeys(call.recipient for call in calls if call.data == data))
         columns = one_line(review.columns_text)
-        rows.append((f"grants {data}", f"to {recipients}, in each version that has only these columns: {columns}"))
+        grant = Message.of(
+            "to {orgs}, in each version that has only these columns: {columns}", orgs=recipients, columns=columns
+        )
+        rows.append((Message.of("grants {data}", data=data), grant))
     if any(call.granted.releases_rows for call in calls):
-        rows.append(("effect", "Once all parties have signed, the recipients can fetch the raw rows."))
+        rows.append(("effect", Message.of("Once all parties have signed, the recipients can fetch the raw rows.")))
     return rows, [finding for review in reviews for finding in review.findings]
 
 
@@ -72,8 +88,13 @@ def _columns(session: Session, state: Readable, terms: agreements.Terms, data: s
         columns = tuple(column.name for column in records[version.commitment].columns)
         if len(columns) > sharing.COLUMNS_MAX:
             raise InvalidArgument(
-                f"{data} has {len(columns):,} columns, but a grant can list only {sharing.COLUMNS_MAX}. Sign without "
-                "granting, and grant a request instead"
+                Message.of(
+                    "{data} has {count:,} columns, but a grant can list only {limit}. Sign without "
+                    "granting, and grant a request instead",
+                    data=data,
+                    count=len(columns),
+                    limit=sharing.COLUMNS_MAX,
+                )
             )
         return columns
     return ()

@@ -25,6 +25,7 @@ from node.ledger.contracts.access.permissions import refusal_of_agreement
 from node.ledger.contracts.access.validation import covering_agreement, same_requests, validate_terms
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import Rejected, view
+from node.ledger.messages import refusal_message
 from node.ledger.state import Readable
 from node.ledger.system import head, later_ms
 
@@ -111,7 +112,9 @@ def review_grant(session: Session, request: Request, options: GrantOptions) -> t
         if basis is None:
             raise InvalidArgument(Message.of("cannot read the request from this member's ledger; run: {lepton doctor}"))
         if is_removed(session, basis.data):
-            raise InvalidArgument(f"you have removed {basis.data}; add a version first, or refuse the request")
+            raise InvalidArgument(
+                Message.of("you have removed {data}; add a version first, or refuse the request", data=basis.data)
+            )
         terms = _chosen_terms(state, basis, options)
         warnings: list[str] = []
         if terms.agreement is None:
@@ -128,7 +131,11 @@ def review_grant(session: Session, request: Request, options: GrantOptions) -> t
         warnings += reviewed.findings
         versions = _stored_versions(shown, basis.data, terms)
     if missing := set(options.versions).difference(version["version"] for version in versions):
-        raise InvalidArgument(f"version {min(missing)} of {basis.data} is not in your vault; choose another")
+        raise InvalidArgument(
+            Message.of(
+                "version {number} of {data} is not in your vault; choose another", number=min(missing), data=basis.data
+            )
+        )
     document = terms_document(replace(terms, columns=reviewed.scope.columns))
     effect = grant_effect(basis.recipient, document)
     return {"request": request, "terms": document, "versions": versions, "effect": effect, "warnings": warnings}, call
@@ -142,7 +149,9 @@ def review_authorization(session: Session, call: sharing.Authorize, *, outside_a
         warnings = exception_warnings(shown, call.data, call.recipient, outside_agreement=outside_agreement)
         reviewed = grant_review(shown, basis, terms)
     versions = versions_text(terms_document(replace(terms, columns=reviewed.scope.columns)))
-    effect = f"This shares the raw data for any use: {call.recipient} can fetch {versions}."
+    effect = Message.of(
+        "This shares the raw data for any use: {org} can fetch {versions}.", org=call.recipient, versions=versions
+    )
     rows = (("data", call.data), ("authorised organisation", call.recipient), ("effect", effect))
     return Question(rows, notes=(*warnings, *reviewed.findings), parties=(call.recipient,))
 
@@ -157,7 +166,11 @@ def signature_findings(session: Session, terms: agreements.Terms | Digest) -> tu
 def require_unchanged(data: str, before: object, after: object) -> None:
     """A version or an agreement may have come while a question was open. Raises `InvalidArgument`."""
     if before != after:
-        raise InvalidArgument(f"nothing was granted, because {data} has changed while you read the review; repeat it")
+        raise InvalidArgument(
+            Message.of(
+                "nothing was granted, because {data} has changed while you read the review; repeat it", data=data
+            )
+        )
 
 
 def parse_operations(names: str | Sequence[str]) -> tuple[Operation, ...]:
@@ -246,9 +259,9 @@ def _now(state: Readable) -> int:
 def _why_not_grantable(state: Readable, call: access.GrantOnTerms) -> str | None:
     request = access.store.request(view(state, access.NAME), call.request)
     if request is None:
-        return "the ledger has no such request"
+        return Message.of("the ledger has no such request")
     try:
         validate_terms(state, call.request, request, call.granted, time_ms=_now(state))
     except Rejected as rejected:
-        return rejected.reason
+        return refusal_message(access.NAME, rejected.code, rejected.reason)
     return None

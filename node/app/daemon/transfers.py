@@ -49,7 +49,7 @@ class Transfers:
         for download in downloads:
             grant = Digest(bytes.fromhex(download["basis"]))
             if download["state"] == "here" and end_of(self._state, grant, now_ms(self._state)):
-                download["why"] = "its grant has ended"
+                download["why"] = Message.of("its grant has ended")
             elif Refusal.OTHER_VERSION.value in download["why"]:
                 download["why"] += self._alternative(download["data"], download["version"], grant)
             elif Refusal.DATA_RETIRED.value in download["why"]:
@@ -119,7 +119,12 @@ class Transfers:
             )
         if not outcome.accepted:
             raise OperatorRefusal(
-                f"the ledger rejected the download in block {outcome.height}: {outcome.reason} ({outcome.code})"
+                Message.of(
+                    "the ledger rejected the download in block {height}: {reason} ({code})",
+                    height=outcome.height,
+                    reason=outcome.reason,
+                    code=outcome.code,
+                )
             )
         operation = "" if grant.operation is None else self._terms(grant).operations[0].name.lower()
         return Download(Digest(outcome.transaction), grant.id, grant.data, number, operation)
@@ -141,26 +146,28 @@ class Transfers:
             self._require_agreement(data)
             if valid and pending_id is None:
                 raise _not_fetchable(data, self._terms(valid[0]))
-            raise OperatorRefusal(
-                f"{self._org} has no valid permission to fetch {data}; "
-                + (
-                    Message.of(
-                        "if a request was refused or revoked, `{lepton data requests}` shows why. For a new grant, "
-                        "ask its owner: {lepton data request} {data} --operation download --purpose ...",
-                        data=data,
-                    )
-                    if pending_id is None
-                    else Message.of(
-                        "its owner has not decided request {id} yet: {lepton data requests}", id=pending_id.hex()[:8]
-                    )
+            if pending_id is None:
+                reason = Message.of(
+                    "if a request was refused or revoked, `{lepton data requests}` shows why. For a new grant, "
+                    "ask its owner: {lepton data request} {data} --operation download --purpose ...",
+                    data=data,
                 )
-            )
+            else:
+                reason = Message.of(
+                    "its owner has not decided request {id} yet: {lepton data requests}", id=pending_id.hex()[:8]
+                )
+            raise self._no_permission(data, reason)
         covering = [basis for basis in fetchable if self._terms(basis).covers(number)]
         if not covering:
             granted = sorted({each for basis in fetchable for each in self._terms(basis).versions or ()})
             raise OperatorRefusal(
-                f"no grant covers version {number} of {data} (granted: {', '.join(map(str, granted))}). Fetch one of "
-                "those versions, or request access again"
+                Message.of(
+                    "no grant covers version {number} of {data} (granted: {versions}). Fetch one of "
+                    "those versions, or request access again",
+                    number=number,
+                    data=data,
+                    versions=", ".join(map(str, granted)),
+                )
             )
         time_ms = now_ms(self._state)
         expected = [basis for basis in covering if latest_covered(self._state, basis, number, time_ms) == number]
@@ -187,7 +194,12 @@ class Transfers:
             refusal = why_not_in_force(record, time_ms=now_ms(self._state))
             if is_own and data in record.terms.data and refusal is not None and refusal.code == "not-signed":
                 raise OperatorRefusal(
-                    f"cannot fetch {data} yet: {', '.join(record.missing)} has yet to sign agreement {id_.hex()[:8]}"
+                    Message.of(
+                        "cannot fetch {data} yet: {orgs} has yet to sign agreement {id}",
+                        data=data,
+                        orgs=", ".join(record.missing),
+                        id=id_.hex()[:8],
+                    )
                 )
 
     def _require_agreement(self, data: str) -> None:
@@ -195,7 +207,14 @@ class Transfers:
         # Only the owner's journal has agreements on its data, so the ledger's must do.
         limit = AgreementLimit(Shown(self._org, self._state, Journal()))
         if reason := limit.why_closed(data, self._org, now_ms(self._state)):
-            raise OperatorRefusal(f"{self._org} has no valid permission to fetch {data}; " + reason)
+            raise self._no_permission(data, reason)
+
+    def _no_permission(self, data: str, reason: str) -> OperatorRefusal:
+        return OperatorRefusal(
+            Message.of(
+                "{org} has no valid permission to fetch {data}; {reason}", org=self._org, data=data, reason=reason
+            )
+        )
 
     def _newest_covered(self, data: str, basis: bytes, newest: int) -> int:
         """The version to fetch by default."""

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
+from node.base.messages import Message
 from node.ledger.contracts.agreements import Terms
 
 Rows = tuple[tuple[str, str], ...]
@@ -28,19 +29,19 @@ def scope_rows(
     """Labels and texts. An agreement without `beneficiaries` doesn't limit them."""
     covered = _versions_text(())
     if versions:
-        covered = "; ".join(f"{name}: {_versions_text(versions.get(name, ()))}" for name in data)
-    served = "not limited: the rows may also serve work with members that are not parties"
+        covered = Message("; ").join(Message(name, ": ", _versions_text(versions.get(name, ()))) for name in data)
+    served = Message.of("not limited: the rows may also serve work with members that are not parties")
     if beneficiaries:
-        served = f"only jobs, studies and tasks among {', '.join(beneficiaries)}"
+        served = Message.of("only jobs, studies and tasks among {orgs}", orgs=", ".join(beneficiaries))
     rows = [("versions", covered), ("beneficiaries", served)]
     if recipients:
-        rows.insert(0, ("recipients", f"only {', '.join(recipients)}"))
+        rows.insert(0, ("recipients", Message.of("only {orgs}", orgs=", ".join(recipients))))
     if document:
-        rows.append(("document", f"salted digest {document}"))
+        rows.append(("document", Message.of("salted digest {digest}", digest=document)))
     return tuple(rows)
 
 
 def _versions_text(numbers: Sequence[int]) -> str:
     if not numbers:
-        return "all versions, including future ones"
-    return f"only {', '.join(map(str, numbers))}"
+        return Message.of("all versions, including future ones")
+    return Message.of("only {numbers}", numbers=", ".join(map(str, numbers)))

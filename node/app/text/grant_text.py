@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from node.app.text.timestamps import until_text
+from node.app.text.words import words
 from node.base.messages import Message
 from node.edge.rpc.data_shapes import GrantTerms
 from node.ledger.contracts import access
@@ -28,53 +29,69 @@ def terms_document(terms: access.GrantTerms) -> GrantTerms:
 def terms_rows(terms: GrantTerms) -> tuple[tuple[str, str], ...]:
     """Labels and texts. They state the absence of a limit too."""
     return (
-        ("operations", ", ".join(terms["operations"])),
+        ("operations", words(terms["operations"])),
         ("versions", versions_text(terms)),
-        ("ends", terms["until"] or "when it is revoked"),
-        ("beneficiaries", ", ".join(terms["beneficiaries"] or ["any member"])),
+        ("ends", end_text(terms)),
+        ("beneficiaries", ", ".join(terms["beneficiaries"] or ()) or Message.of("any member")),
     )
+
+
+def end_text(terms: GrantTerms) -> str:
+    """The last day, or the time at which the grant ends."""
+    return terms["until"] or Message.of("No end date")
 
 
 def grant_effect(recipient: str, terms: GrantTerms) -> str:
     """What a grant gives its recipient."""
-    versions = f"The grant covers {versions_text(terms)}."
+    versions = versions_text(terms)
     if set(terms["operations"]).isdisjoint(access.operation_names(access.ROW_OPERATIONS)):
-        return (
-            f"The rows stay here: {recipient} cannot fetch them. Only a download or train grant shares the raw data. "
-            f"{versions}"
+        return Message.of(
+            "The rows stay here: {recipient} cannot fetch them. Only a download or train grant shares the raw data. "
+            "The grant covers {versions}.",
+            recipient=recipient,
+            versions=versions,
         )
-    training = "includes training for the same purpose" if "train" in terms["operations"] else "excludes training"
-    return (
-        f"A download or train grant shares the raw data: {recipient} can fetch the rows and their key, unless a "
-        f"privacy budget withholds the key. {versions} It {training}. Revoking the grant does not recall data that "
-        "was already fetched."
+    training = Message.of("It excludes training.")
+    if "train" in terms["operations"]:
+        training = Message.of("It includes training for the same purpose.")
+    return Message.of(
+        "A download or train grant shares the raw data: {recipient} can fetch the rows and their key, unless a "
+        "privacy budget withholds the key. The grant covers {versions}. {training} Revoking the grant does not recall "
+        "data that was already fetched.",
+        recipient=recipient,
+        versions=versions,
+        training=training,
     )
 
 
 def versions_text(terms: GrantTerms) -> str:
     """Such as `only version 2`."""
+    versions = _numbers_text(terms)
     if columns := terms.get("columns"):
-        return f"{_numbers_text(terms)}, with no other columns than: {', '.join(columns)}"
+        return Message.of(
+            "{versions}, with no other columns than: {columns}", versions=versions, columns=", ".join(columns)
+        )
     if terms["versions"] is None and terms["ruled"] is None:
-        return f"{_numbers_text(terms)} with no further column"
-    return _numbers_text(terms)
+        return Message.of("the latest version at the time of the grant, and later ones with no further column")
+    return versions
 
 
 def _numbers_text(terms: GrantTerms) -> str:
     limit = terms["versions"]
+    if terms["ruled"] is None and limit is not None:
+        return Message.of("only {versions}", versions=_numbered(limit))
     if terms["ruled"] is None:
-        return (
-            "the latest version at the time of the grant, and later ones"
-            if limit is None
-            else f"only {_numbered(limit)}"
-        )
-    others = "any version" if limit is None else f"any of {_numbered(limit)}"
+        return Message.of("the latest version at the time of the grant, and later ones")
+    others = Message.of("any version that the owner's rule allows")
+    if limit is not None:
+        others = Message.of("any of {versions} that the owner's rule allows", versions=_numbered(limit))
     allowed = [number for number in terms["ruled"] if limit is None or number in limit]
     if not allowed:
-        return f"{others} that the owner's rule allows"
-    return f"{_numbered(allowed)}, and {others} that the owner's rule allows"
+        return others
+    return Message.of("{versions}, and {others}", versions=_numbered(allowed), others=others)
 
 
 def _numbered(versions: Sequence[int]) -> str:
-    noun = "version" if len(versions) == 1 else "versions"
-    return f"{noun} {', '.join(map(str, versions))}"
+    if len(versions) == 1:
+        return Message.of("version {number}", number=versions[0])
+    return Message.of("versions {numbers}", numbers=", ".join(map(str, versions)))

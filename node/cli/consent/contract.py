@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Any, NoReturn
+from typing import Annotated, NoReturn
 
 import typer
 
@@ -24,7 +24,6 @@ from node.cli.basics import (
     print_table,
     print_text,
     sanitize,
-    stopped_here,
     suggest,
 )
 from node.cli.common import call_member, report, require_confirmation
@@ -216,16 +215,16 @@ def list_contracts(context: typer.Context, json: Json = False) -> None:
     rows = [
         (
             entry["contract"],
-            _active_version(entry),
+            entry["status"],
+            entry["in_force"] or "-",
             ", ".join(f"{c['version']} from {c['from_height']:,}" for c in entry["to_come"]),
             entry["lines"],
             ", ".join(entry["data"]),
         )
         for entry in listing["contracts"]
     ]
-    print_table(
-        f"Contracts at height {listing['height']:,}", ["contract", "active version", "scheduled", "rules", "data"], rows
-    )
+    columns = ["contract", "status", "version in force", "scheduled", "rules", "data"]
+    print_table(f"Contracts at height {listing['height']:,}", columns, rows)
 
 
 Contract = Annotated[str, typer.Argument(help="The contract: owner/name, or just the name if it is yours.")]
@@ -277,7 +276,7 @@ def history(context: typer.Context, contract: Contract, json: Json = False) -> N
         (
             entry["version"],
             entry["from_height"],
-            _version_status(details, entry["version"]),
+            entry["status"],
             iso(entry["deployed_ms"]),
             len(entry["lines"]),
             entry["transaction"],
@@ -287,23 +286,6 @@ def history(context: typer.Context, contract: Contract, json: Json = False) -> N
     columns = ["version", "from height", "status", "deployed", "rules", "transaction"]
     print_table(f"{details['contract']} at height {details['height']:,}", columns, rows)
     print_truncation_hint(rows, f"{suggest('contract show')} NAME --version NUMBER")
-
-
-def _active_version(contract: dict[str, Any]) -> str:
-    number = contract["in_force"]
-    if contract.get("stopped_here"):
-        return stopped_here("scheduled" if number is None else f"version {number}")
-    return "-" if number is None else str(number)
-
-
-def _version_status(contract: dict[str, Any], version: int) -> str:
-    if version == contract["in_force"]:
-        status = "active"
-    elif any(version == planned["version"] for planned in contract["to_come"]):
-        status = "scheduled"
-    else:
-        return "superseded"
-    return stopped_here(status) if contract.get("stopped_here") else status
 
 
 def _check(folder: MemberFolder, file: Path, future_members: Sequence[str], *, json: bool) -> ContractCheck:

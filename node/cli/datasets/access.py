@@ -275,10 +275,9 @@ def _ask_versions(review: GrantReview) -> list[int]:
 
 def _print_decision(request: Request) -> None:
     """Print a new request's state, which an access contract may already have decided."""
-    reason = f": {request['why']}" if request["why"] else ""
     if request["agreement"]:
         print_text(f"Agreement {request['agreement'][:8]} covers the request.")
-    console.print(f"The request is {request['state']}{reason}", markup=False, soft_wrap=True)
+    console.print(f"The request is {_explanation(request) or request['status']}", markup=False, soft_wrap=True)
 
 
 def show_requests(listed: Sequence[Request]) -> None:
@@ -288,7 +287,7 @@ def show_requests(listed: Sequence[Request]) -> None:
     if any(entry["fetches"] for entry in listed):
         console.print("Attempts are fetches on the ledger, including those that the owner refused.")
     for entry in listed:
-        if entry["stands"] and "terms" in entry:
+        if entry["status"] == "granted":
             terms = "; ".join(f"{label}: {text}" for label, text in terms_rows(entry["terms"]))
             print_text(f"{entry['id'][:8]} allows {terms}")
         if why := _explanation(entry):
@@ -301,8 +300,8 @@ def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
     grants = [_grant_row(grant) for data in data_sets for grant in data["grants"]]
     if grants:
         print_table("grants", ["data", "id", "recipient", "operation", "state", "rows", "fetch attempts"], grants)
-    if any(grant["state"] == "lapsed" for data in data_sets for grant in data["grants"]):
-        console.print(f"To see why a grant has lapsed, run: {suggest('data requests')}", soft_wrap=True)
+    if any(grant["state"] in ("lapsed", "blocked") for data in data_sets for grant in data["grants"]):
+        console.print(f"To see why a grant has lapsed or is blocked, run: {suggest('data requests')}", soft_wrap=True)
     for data in data_sets:
         for grant in data["grants"]:
             _show_deletion(grant, grant["recipient"])
@@ -334,11 +333,8 @@ def _request_row(request: Request) -> tuple[object, ...]:
     purpose = request["purpose"]
     if len(purpose) > PURPOSE_SHOWN:
         purpose = purpose[: PURPOSE_SHOWN - 1] + "…"
-    state = "lapsed" if _has_lapsed(request) else request["state"]
-    if request.get("unconfirmed"):
-        state = "unconfirmed"
     shown = (request["id"][:8], request["data"], request["requester"], _operations(request), purpose)
-    return (*shown, (request["agreement"] or "")[:8], state, request["fetches"])
+    return (*shown, (request["agreement"] or "")[:8], request["status"], request["fetches"])
 
 
 def _operations(entry: Request | DataGrant) -> str:
@@ -348,11 +344,7 @@ def _operations(entry: Request | DataGrant) -> str:
 
 
 def _explanation(request: Request) -> str:
-    if _has_lapsed(request):
-        return f"granted, but not valid now: {request['why_not']}"
-    return f"{request['state']}: {request['why']}" if request["why"] else ""
-
-
-def _has_lapsed(request: Request) -> bool:
-    """Whether a grant is no longer valid although nobody revoked it."""
-    return request["state"] == "granted" and not request["stands"]
+    """The status with its reason, or nothing if there is no reason."""
+    is_held_back = request["state"] == "granted" and request["status"] != "granted"
+    why = request["why_not"] if is_held_back else request["why"]
+    return f"{request['status']}: {why}" if why else ""

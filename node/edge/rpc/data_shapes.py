@@ -35,7 +35,9 @@ class Request(TypedDict):
     agreement: str | None
     words: str
     state: str
-    """waiting, granted, refused, revoked or cancelled."""
+    """The last decision: waiting, granted, refused, revoked or cancelled."""
+    status: str
+    """What pages and commands show: one of those, blocked or lapsed; at the owner also unconfirmed."""
     stands: bool
     """Whether the grant is currently valid."""
     unconfirmed: NotRequired[bool]
@@ -132,7 +134,7 @@ class DataGrant(TypedDict):
     """`any` for an authorization."""
     purpose: str
     state: str
-    """granted, lapsed, revoked or cancelled; at the owner also unconfirmed."""
+    """granted, blocked, lapsed, revoked or cancelled; at the owner also unconfirmed."""
     terms: GrantTerms
     releases_rows: bool
     """Whether it allows fetching the data set and its key."""

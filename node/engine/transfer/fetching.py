@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 
+from node.base.messages import Message
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.base.types.envelopes import (
@@ -182,16 +183,16 @@ class VersionFetcher:
             )
         digests = await asyncio.to_thread(self._downloads.digests, download.fetch)
         if not digests:
-            progress.doing = "requesting the chunk list"
+            progress.doing = Message.of("requesting the chunk list")
             digests = await self._digests(download, registered, version_key)
             await asyncio.to_thread(self._downloads.keep_digests, download.fetch, digests)
         place = await asyncio.to_thread(self._place, download.data, registered)
-        progress.doing = "checking for existing chunks"
+        progress.doing = Message.of("checking for existing chunks")
         target = DownloadTarget(Fetching(download.fetch), digests, place, lambda: self._holders(download))
         await target.find_missing()
         progress.state, progress.doing, progress.target = "fetching", "", target
         await self._fetcher.fetch(target.search)
-        progress.doing = "writing to disk"
+        progress.doing = Message.of("writing to disk")
         # Uninterruptible, or a record could outlive its chunks. A revocation is handled afterwards.
         await run_to_completion(self._keep, download, registered, version_key, digests, place)
 
@@ -213,7 +214,7 @@ class VersionFetcher:
             sealed = store.sealed(view(self._state, access.NAME), download.basis, download.version)
             owner = owner_of(download.data)
             if sealed is None:
-                progress.doing = f"waiting for {owner} to issue the key"
+                progress.doing = Message.of("waiting for {owner} to issue the key", owner=owner)
                 await self._changed()
                 continue
             raw = download.envelope or await self._envelope(progress, owner, sealed.envelope)
@@ -239,7 +240,7 @@ class VersionFetcher:
 
     async def _envelope(self, progress: FetchStatus, owner: OrgId, wanted: Digest) -> bytes | None:
         """Ask the owner once for the envelope with this digest. Relayed responses may be corrupt."""
-        progress.doing = f"requesting the key from {owner}, which must be online"
+        progress.doing = Message.of("requesting the key from {owner}, which must be online", owner=owner)
         request = EnvelopeRequest(progress.download.fetch)
         async with aclosing(self._fetcher.answers([owner], request, ENVELOPE_BYTES_MAX)) as responses:
             async for _, response in responses:

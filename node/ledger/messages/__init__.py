@@ -8,6 +8,7 @@ proofs, audits and `lepton chain` keep the original.
 import re
 from functools import cache
 
+from node.base.messages import SENTENCE, Message
 from node.ledger.messages.compute import COMPUTE_MESSAGES
 from node.ledger.messages.data import DATA_MESSAGES
 from node.ledger.messages.membership import MEMBERSHIP_MESSAGES
@@ -23,8 +24,8 @@ def refusal_message(contract: str, code: str, reason: str) -> str:
     """The message to show for a contract's refusal, or `reason` itself if the table has none."""
     for template, message in MESSAGES.get(contract, {}).get(code, {}).items():
         if match := _pattern(template).fullmatch(reason):
-            return match["data_prefix"] + message.format_map(match.groupdict())
-    return reason
+            return Message(match["data_prefix"], Message.of(message, **match.groupdict()))
+    return Message(reason, name=SENTENCE)
 
 
 @cache

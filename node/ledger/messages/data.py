@@ -35,6 +35,14 @@ _CANCELLED = {
         "The requester cancelled the request. Request access again."
     )
 }
+
+
+def _as_they_are(*templates: str) -> dict[str, str]:
+    """Reasons that need no other wording, but whose values a translation must find."""
+    return {template: template for template in templates}
+
+
+_AGREEMENT_WITHDRAWN = _as_they_are("{org} withdrew from the agreement; draft a new one.")
 NOT_USABLE = {
     **_UNKNOWN_GRANT,
     **_NOT_GRANTED,
@@ -57,6 +65,15 @@ DATA_MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
         "refused": _REFUSED,
         "revoked": _REVOKED,
         "cancelled": _CANCELLED,
+        "agreement-withdrawn": _AGREEMENT_WITHDRAWN,
+        "agreement-not-signed": _as_they_are("The agreement is not in force: {org} has yet to sign it."),
+        "operation-outside": _as_they_are("The agreement allows only: {operations}."),
+        "version-outside": _as_they_are("The agreement does not cover version {number}."),
+        "bad-terms": _as_they_are(
+            "This request can be granted only for: {operations}.",
+            "The agreement does not let {org} benefit.",
+            "The data set has no version {number}. Its latest version is {latest}.",
+        ),
         "unknown-request": {
             "No request has this id; list the requests to see theirs.": (
                 "No such request. To list requests, run: lepton data requests"
@@ -104,7 +121,10 @@ DATA_MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
                 "The agreement does not cover this data set. To see its terms, run: lepton agreement show ID"
             )
         },
-        "not-recipient": {"Only {org} fetches on this basis.": ("Only {org} can fetch data under this grant.")},
+        "not-recipient": {
+            "Only {org} fetches on this basis.": "Only {org} can fetch data under this grant.",
+            **_as_they_are("The agreement gives access only to: {orgs}."),
+        },
     },
     "agreements": {
         "unknown-agreement": _UNKNOWN_AGREEMENT,

@@ -16,6 +16,7 @@ REFUSED: dict[str, Any] = {
     "agreement": "a9" * 32,
     "words": "",
     "state": "refused",
+    "status": "refused",
     "stands": False,
     "why_not": "The request was refused.",
     "why": "By line 2 of cleveland/patients-access, version 1: Only parties of the Heart study.",
@@ -38,14 +39,14 @@ def test_a_request_is_one_row_at_120_columns_and_why_is_told_once_below(capsys: 
 
 
 def test_a_grant_that_is_no_longer_valid_says_why(capsys: pytest.CaptureFixture[str]) -> None:
-    show_requests([{**REFUSED, "state": "granted", "why": "", "why_not": "The agreement has expired."}])
+    show_requests([{**REFUSED, "state": "granted", "status": "lapsed", "why_not": "The agreement has expired."}])
 
     told = capsys.readouterr().out
     assert "lapsed" in told
-    assert told.splitlines()[-1] == "7c01beef is granted, but not valid now: The agreement has expired."
+    assert told.splitlines()[-1] == "7c01beef is lapsed: The agreement has expired."
 
 
 def test_a_request_that_waits_has_nothing_to_explain(capsys: pytest.CaptureFixture[str]) -> None:
-    show_requests([{**REFUSED, "state": "waiting", "why": "", "stands": False}])
+    show_requests([{**REFUSED, "state": "waiting", "status": "waiting", "why": "", "stands": False}])
 
     assert "7c01beef is" not in capsys.readouterr().out

@@ -52,6 +52,9 @@ def is_refusal(contract, code, reason):
     if code == "not-usable":
         # This code wraps the reasons of `access.why_not_usable`.
         return (code, "{}: {}") in refusals and any(reason == text for _, text in refusals_of("access"))
+    if code.startswith("agreement-"):
+        # `access.refusal_of_agreement` adds the prefix.
+        return (code.removeprefix("agreement-"), reason) in refusals_of("agreements")
     return not refusals.isdisjoint({(code, reason), (code, f"{{}}: {reason}"), (None, reason)})
 
 

@@ -11,6 +11,7 @@ from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row,
 from node.app.folder.first_approvals import Decision
 from node.app.text.agreement_text import scope_rows_of
 from node.app.text.timestamps import until_text
+from node.app.text.words import words
 from node.base.codec import decode, encode
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
@@ -83,7 +84,7 @@ class Agreement(PermitKind):
     def term_rows(self, permit: Permit) -> Iterable[Row]:
         terms = decode(agreements.Terms, permit.terms)
         yield "purposes", "; ".join(terms.purposes)
-        yield "operations", ", ".join(operation.name.lower() for operation in terms.operations)
+        yield "operations", words(operation.name.lower() for operation in terms.operations)
         yield from scope_rows_of(terms)
         yield "conditions", terms.conditions.replace("\n", " ")
 
@@ -93,7 +94,7 @@ def _waits_for(agreement: agreements.Agreement, org: OrgId, now_ms: int) -> bool
 
 
 def _draft_consent(shown: Shown, call: agreements.Terms) -> Consent:
-    return _consent(shown, f"new agreement ({call.title})", call)
+    return _consent(shown, Message.of("new agreement ({title})", title=call.title), call)
 
 
 def _sign_consent(shown: Shown, call: agreements.Sign) -> Consent:
@@ -112,7 +113,7 @@ def _consent_rows(terms: agreements.Terms) -> tuple[Row, ...]:
         ("parties", ", ".join(terms.parties)),
         ("data sets", ", ".join(terms.data)),
         ("purposes", "; ".join(terms.purposes)),
-        ("operations", ", ".join(operation.name.lower() for operation in terms.operations)),
+        ("operations", words(operation.name.lower() for operation in terms.operations)),
         *scope_rows_of(terms),
         ("until", until_text(terms.expires_ms)),
         ("conditions", terms.conditions),

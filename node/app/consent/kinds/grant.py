@@ -134,9 +134,12 @@ class Grant(PermitKind):
     def term_rows(self, permit: Permit) -> Iterable[Row]:
         terms = stated_terms(permit)
         if terms.releases_rows:
-            yield "effect", "While it is in force, it covers the raw rows of these versions, and their keys."
+            yield (
+                "effect",
+                Message.of("While it is in force, it covers the raw rows of these versions, and their keys."),
+            )
         else:
-            yield "effect", "The recipient cannot fetch the rows."
+            yield "effect", Message.of("The recipient cannot fetch the rows.")
         yield from terms_rows(terms_document(terms))
         if terms.agreement is not None:
             yield "under agreement", terms.agreement.hex()

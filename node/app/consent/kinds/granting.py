@@ -11,6 +11,8 @@ from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.version_numbers import new_pins
 from node.app.consent.kinds.method import Consent, Row, titled
 from node.app.text.grant_text import OUTSIDE_AGREEMENT, terms_document, terms_rows
+from node.app.text.words import words
+from node.base.messages import Message
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.core.permits import Entry
 from node.ledger.contracts import access, sharing
@@ -29,7 +31,7 @@ def grant_consent(shown: Shown, call: access.Grant) -> Consent:
 def agreed_consent(shown: Shown, call: access.GrantAgreed) -> Consent:
     """What the approver of a grant by signature decides."""
     basis = agreed_basis(ZERO_DIGEST, call)
-    return _consent("authorization", f"access for {call.recipient}", shown, basis, call.granted)
+    return _consent("authorization", Message.of("access for {org}", org=call.recipient), shown, basis, call.granted)
 
 
 def _consent(kind: str, title: str, shown: Shown, basis: access.Basis, terms: access.GrantTerms) -> Consent:
@@ -37,10 +39,10 @@ def _consent(kind: str, title: str, shown: Shown, basis: access.Basis, terms: ac
     if (agreement := access.agreement_terms(shown.state, terms.agreement)) is not None:
         terms = terms.within(agreement, basis.data)
     document = terms_document(replace(terms, columns=review.scope.columns))
-    use = f"{', '.join(document['operations'])} by {basis.recipient}"
+    use = Message.of("{operations} by {org}", operations=words(document["operations"]), org=basis.recipient)
     _, *limits = terms_rows(document)
-    rows = [("data", basis.data), ("use", use), ("purpose", basis.purpose or "any"), *limits]
-    rows.append(("agreement", document["agreement"] or "none"))
+    rows = [("data", basis.data), ("use", use), ("purpose", basis.purpose or Message.of("any")), *limits]
+    rows.append(("agreement", document["agreement"] or Message.of("none")))
     if document["agreement"] is None:
         rows += _exception_rows(shown, basis.data, basis.recipient)
     return Consent(kind, title, tuple(rows), review.findings)
@@ -84,7 +86,9 @@ def _grant_entries(after: Shown, basis: access.Basis, terms: access.GrantTerms) 
 def authorization_consent(shown: Shown, call: sharing.Authorize) -> Consent:
     """What the approver of an authorization decides."""
     basis = access.Basis(ZERO_DIGEST, call.data, call.recipient, None, "", None)
-    return _consent("authorization", f"access for {call.recipient}", shown, basis, access.unlimited_terms(basis))
+    return _consent(
+        "authorization", Message.of("access for {org}", org=call.recipient), shown, basis, access.unlimited_terms(basis)
+    )
 
 
 def authorized(after: Shown, id_: Digest, call: sharing.Authorize) -> Iterator[Entry]:

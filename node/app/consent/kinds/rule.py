@@ -11,7 +11,9 @@ from node.app.consent.entries.stops import family_names, new_stops
 from node.app.consent.kinds.interface import ON_LEDGER, Local, Unilateral
 from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack
 from node.app.text.timestamps import iso
+from node.app.text.words import word
 from node.base.codec import decode, encode
+from node.base.messages import Message
 from node.base.types import Digest, Height, data_owner
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
 from node.ledger.contracts import access, rules, sharing
@@ -54,7 +56,7 @@ class Rule(Unilateral):
         rule_set = decode(rules.RuleSet, permit.terms)
         options = decode(RuleOptions, permit.options)
         yield from _rule_rows(rule_set, options.from_height)
-        yield "stopping it", "Closes the whole contract, with its current and scheduled versions."
+        yield "stopping it", Message.of("Closes the whole contract, with its current and scheduled versions.")
         for number, facts in enumerate(options.data, start=1):
             values = [f"{name} = {value!r}" for name, value in asdict(facts).items() if value]
             yield f"data set {number}", ", ".join(values)
@@ -82,16 +84,19 @@ class Automatic(Local):
 
 def _rule_rows(rule_set: rules.RuleSet, from_height: int) -> Iterator[Row]:
     if grants_nothing(rule_set):
-        yield "effect", "It grants no request."
+        yield "effect", Message.of("It grants no request.")
     else:
-        yield "effect", "It grants requests without a person."
-    yield "from height", str(from_height or "the next block")
+        yield "effect", Message.of("It grants requests without a person.")
+    yield "from height", str(from_height) if from_height else Message.of("the next block")
     yield "dates", ", ".join(f"{date.name} = {iso(date.time_ms)}" for date in rule_set.dates)
     for number, line in enumerate(rule_set.lines, start=1):
         # A line break ends a comment, so it must stay visible.
         condition = line.when.strip().replace("\n", " \N{RETURN SYMBOL} ")
-        yield f"line {number}", f"{line.then.name.lower()} when {condition}"
-    yield "otherwise", rule_set.otherwise.then.name.lower()
+        yield (
+            f"line {number}",
+            Message.of("{decision} when {condition}", decision=word(line.then.name.lower()), condition=condition),
+        )
+    yield "otherwise", word(rule_set.otherwise.then.name.lower())
 
 
 def _is_superseded(state: Readable, permit: Permit) -> bool:
@@ -128,7 +133,7 @@ def _consent(shown: Shown, call: rules.Deploy | rules.Upgrade) -> Consent | None
     ]
     terms = tuple((label, text) for label, text in rows if text)
     findings = tuple(finding for review in reviews for finding in review.findings)
-    return Consent("contract", f"access contract {call.rules.name}", terms, findings)
+    return Consent("contract", Message.of("access contract {name}", name=call.rules.name), terms, findings)
 
 
 def _deployed(after: Shown, id_: Digest, call: rules.Deploy | rules.Upgrade) -> Iterator[Entry]:

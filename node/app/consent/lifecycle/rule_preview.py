@@ -36,7 +36,7 @@ from node.ledger.system import head
 ROWS_MAX: Final = 1_000
 """How many combinations of data set, member and purpose are evaluated."""
 _OTHER_PURPOSE: Final = "\N{HORIZONTAL ELLIPSIS}"
-_DATES_END_NO_GRANT: Final = (
+_DATES_END_NO_GRANT: Final = Message.of(
     "A date in a rule does not end the grants that the rule has made. For access that ends, require an agreement."
 )
 
@@ -46,6 +46,12 @@ _Outcomes = tuple[tuple[str, str | None, str], ...]
 def known_members(state: Readable) -> list[OrgId]:
     """The names that a rule may use. A former member is among them, because it can be admitted again."""
     return [org for org, _ in membership.statuses(view(state, membership.NAME))]
+
+
+def unknown_data(state: Readable, org: OrgId, rule_set: rules.RuleSet) -> list[str]:
+    """The names in a contract under which its owner has registered no data set."""
+    entries = view(state, sharing.NAME)
+    return [name for name in rule_set.data if sharing.data_set(entries, f"{org}/{name}") is None]
 
 
 def known_texts(state: Readable, org: OrgId, rule_set: rules.RuleSet) -> KnownTexts:
@@ -103,14 +109,18 @@ class Preview:
         if "now_ms" in self.compiled.conditions.variables and not grants_nothing(rule_set):
             yield _DATES_END_NO_GRANT
         yield from self._schedule_notes()
-        for name in self.compiled.rules.data:
-            if f"{self.shown.org}/{name}" not in self._data_sets:
-                yield f"You have no data set {name}. Correct its name, or add it before you deploy the contract."
         if len(self._rows) > ROWS_MAX:
-            yield f"The decisions cover only the first {ROWS_MAX:,} combinations of data set, member and purpose."
+            yield Message.of(
+                "The decisions cover only the first {count:,} combinations of data set, member and purpose.",
+                count=ROWS_MAX,
+            )
         for data in self._data_sets:
             if self._reads_versions and data_facts(self.shown.state, data).version > self._earlier_max + 1:
-                yield f"The decisions cover only the newest {self._earlier_max + 1:,} versions of {data}."
+                yield Message.of(
+                    "The decisions cover only the newest {count:,} versions of {data}.",
+                    count=self._earlier_max + 1,
+                    data=data,
+                )
 
     def _table(self, data: str, version: rules.DataFacts) -> Iterator[ContractDecision]:
         usual: list[str] = []
@@ -182,7 +192,11 @@ class Preview:
         for planned in () if schedule is None else schedule.planned:
             if planned.from_height <= head(self.shown.state).height + 1:
                 continue
-            yield f"Version {planned.number} is scheduled for height {planned.from_height:,}. An upgrade replaces it."
+            yield Message.of(
+                "Version {number} is scheduled for height {height:,}. An upgrade replaces it.",
+                number=planned.number,
+                height=planned.from_height,
+            )
 
     @cached_property
     def _data_sets(self) -> list[str]:

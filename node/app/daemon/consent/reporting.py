@@ -24,11 +24,13 @@ from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.queries import Query
 from node.app.daemon.queries.access import read_access
 from node.app.daemon.queries.agreements import IN_FORCE, read_agreements
-from node.app.daemon.queries.contracts import read_contract, read_contracts
+from node.app.daemon.queries.contracts import is_open, only_refuses, read_contract, read_contracts
+from node.app.daemon.queries.grant_status import is_excluded, revoked_or_refused
 from node.app.daemon.queries.grants import read_grants
 from node.app.daemon.queries.sharing import read_sharing
 from node.app.daemon.queries.tasks import read_tasks
 from node.app.text.grant_text import terms_document
+from node.app.text.words import word
 from node.base.codec import decode, encode
 from node.base.messages import Message
 from node.base.ports import StateReader
@@ -138,15 +140,16 @@ class ConsentReport(Capability):
         return any(gate.why_ended(journal, grant, now_ms) is Refusal.STOPPED for grant in grants)
 
     def _read_contracts(self, state: StateReader) -> dict[str, Any]:
-        listing = read_contracts(state)
-        stopped = stopped_contracts(self._journal())
-        for entry in listing["contracts"]:
-            entry["stopped_here"] = entry["contract"] in stopped
-        return listing
+        return read_contracts(state, self._stopped_contracts(state))
 
     def _read_contract(self, state: StateReader, contract: str, version: int | None = None) -> dict[str, Any]:
-        details = read_contract(state, contract, version)
-        return {**details, "stopped_here": contract in stopped_contracts(self._journal())}
+        return read_contract(state, contract, version, self._stopped_contracts(state))
+
+    def _stopped_contracts(self, state: StateReader) -> set[str]:
+        """An upgrade that only refuses ends the contract's permits too, but it goes on deciding until it is closed."""
+        pending = self._state()
+        stopped = stopped_contracts(self._journal())
+        return {name for name in stopped if not (only_refuses(state, name) and is_open(pending, name))}
 
     def _read_access(
         self, state: StateReader, request: str = "", org: str = "", data: str = ""
@@ -161,11 +164,11 @@ class ConsentReport(Capability):
                 entry["agreement"] = entry["terms"]["agreement"]
             if entry["stands"] and (refusal := self._why_not(journal, id_in(entry["id"]))):
                 entry["stands"] = False
-                entry["why_not"] = f"The ledger shows this grant, but {refusal.value}"
-                grant_state = _grant_state(journal, refusal, entry["requester"])
-                if grant_state == "revoked":
-                    entry["state"] = grant_state
-                elif grant_state == "unconfirmed":
+                entry["why_not"] = Message.of("The ledger shows this grant, but {reason}", reason=word(refusal.value))
+                entry["status"] = _grant_status(journal, refusal, entry["id"], entry["requester"])
+                if refusal is Refusal.STOPPED:
+                    entry["state"] = "revoked"
+                elif entry["status"] == "unconfirmed":
                     entry["unconfirmed"] = True
         return requests
 
@@ -176,7 +179,7 @@ class ConsentReport(Capability):
             if terms := own_description(journal, id_in(grant["id"])):
                 grant["terms"] = terms_document(terms)
             if grant["state"] == "granted" and (refusal := self._why_not(journal, id_in(grant["id"]))):
-                grant["state"] = _grant_state(journal, refusal, grant["recipient"])
+                grant["state"] = _grant_status(journal, refusal, grant["id"], grant["recipient"])
         return grants
 
     def _read_sharing(self, state: StateReader, data: str = "", owner: str = "") -> list[data_shapes.DataSet]:
@@ -185,7 +188,9 @@ class ConsentReport(Capability):
         for data_set in data_sets:
             for key, value in view(self._pending, sharing.NAME).scan(f"grant/{data_set['data']}/"):
                 org = key.rpartition("/")[2]
-                if org in data_set["authorized"] and self._why_not(journal, decode(sharing.Grant, value).transaction):
+                if org not in data_set["authorized"]:
+                    continue
+                if is_excluded(state, org) or self._why_not(journal, decode(sharing.Grant, value).transaction):
                     data_set["authorized"].remove(org)
         return data_sets
 
@@ -236,13 +241,15 @@ def read_study_options(journal: JournalFile, keys: MemberKeys, state: StateReade
     return {} if permit is None else dict(option_rows(permit, FileSealer(*keys.data)))
 
 
-def _grant_state(journal: Journal, refusal: Refusal, recipient: str) -> str:
-    """The state of a grant that the ledger shows as valid, but the gate refuses."""
+def _grant_status(journal: Journal, refusal: Refusal, grant: str, recipient: str) -> str:
+    """The status of a grant that the ledger shows as valid, but the gate refuses."""
     if refusal is Refusal.STOPPED:
-        return "revoked"
-    is_cut_off = refusal is Refusal.OTHER_KEY and journal.stop(Name.of(Kind.MEMBER, recipient)) is not None
-    if refusal is Refusal.EXPIRED or is_cut_off:
+        stop = journal.stop(Name.of(Kind.GRANT, grant))
+        return revoked_or_refused("" if stop is None else stop.reason)
+    if refusal is Refusal.EXPIRED:
         return "lapsed"
+    if refusal is Refusal.OTHER_KEY and journal.stop(Name.of(Kind.MEMBER, recipient)) is not None:
+        return "blocked"
     return "unconfirmed"
 
 

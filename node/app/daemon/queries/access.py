@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from node.app.consent.entries.ids import resolve_id
+from node.app.daemon.queries.grant_status import status_of
 from node.app.text.grant_text import terms_document
 from node.app.text.timestamps import iso, now_ms
 from node.base.messages import Message
@@ -11,9 +12,8 @@ from node.base.ports import StateReader
 from node.base.types import Digest, data_owner
 from node.edge.rpc import LISTED_MAX, data_shapes
 from node.ledger.contracts import access
-from node.ledger.contracts.access import Request, State, grant_refusal, store
+from node.ledger.contracts.access import Request, State, store
 from node.ledger.contracts.contract import View, view
-from node.ledger.messages import refusal_message
 
 _OPEN = (State.WAITING, State.GRANTED)
 """The ledger limits the number of open requests. Closed ones can be made without limit, by asking and cancelling."""
@@ -66,8 +66,10 @@ def deletion_time(state: StateReader, grant: Digest) -> str | None:
 
 
 def _request(state: StateReader, entries: View, id_: Digest, request: Request) -> data_shapes.Request:
-    refusal = grant_refusal(state, id_, time_ms=now_ms(state))
-    terms = terms_document(access.terms_of(state, access.permissions.basis_of(id_, request)))
+    basis = access.permissions.basis_of(id_, request)
+    time_ms = now_ms(state)
+    status = status_of(state, basis, time_ms)
+    terms = terms_document(access.terms_of(state, basis))
     return {
         "id": id_.hex(),
         "data": request.data,
@@ -79,8 +81,9 @@ def _request(state: StateReader, entries: View, id_: Digest, request: Request) -
         "agreement": terms["agreement"],
         "words": request.words,
         "state": request.state.name.lower(),
-        "stands": refusal is None,
-        "why_not": "" if refusal is None else refusal_message("access", *refusal),
+        "status": status.name,
+        "stands": access.grant_refusal(state, id_, time_ms=time_ms) is None and status.name != "blocked",
+        "why_not": status.why_not,
         "why": request.why,
         "rule_line": request.rule_line or None,
         "asked": iso(request.asked_ms),

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX, deletion_time, newest_requests
+from node.app.daemon.queries.grant_status import status_of
 from node.app.text.grant_text import terms_document
 from node.app.text.timestamps import now_ms
 from node.base.codec import decode
@@ -16,7 +17,7 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.rpc import data_shapes
 from node.ledger.contracts import access, sharing
-from node.ledger.contracts.access import Basis, State, store
+from node.ledger.contracts.access import Basis, store
 from node.ledger.contracts.contract import view
 
 
@@ -93,21 +94,16 @@ def _authorization_ids(state: StateReader, org: str) -> Iterator[Digest]:
 
 
 def _status(state: StateReader, basis: Basis, time_ms: int) -> str | None:
-    """granted, lapsed, revoked or cancelled; None if it is not known to have been valid."""
-    refusal = access.grant_refusal(state, basis.id, time_ms=time_ms)
-    if refusal is None:
-        return "granted"
-    if refusal.code == "agreement-not-signed":
+    """None if it is not known to have been valid."""
+    status = status_of(state, basis, time_ms).name
+    if status in ("waiting", "refused"):
         return None
-    entries = view(state, access.NAME)
-    request = store.request(entries, basis.id)
-    if request is None or request.state is State.REVOKED:
-        return "revoked"
-    if request.state is State.GRANTED:
-        return "lapsed"
+    if status != "cancelled":
+        return status
     # A cancelled request is known to have been granted only if a fetch or a shared key is recorded for it.
+    entries = view(state, access.NAME)
     was_used = store.fetches(entries, basis.id) or store.sealed_versions(entries, basis.id)
-    return "cancelled" if was_used else None
+    return status if was_used else None
 
 
 def _operation(basis: Basis) -> str:

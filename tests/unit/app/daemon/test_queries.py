@@ -4,6 +4,8 @@ from typing import get_args
 
 import pytest
 
+from node.api.arguments import parse_moment, parse_until
+from node.app.consent.entries import declines
 from node.app.consent.entries.ids import MATCHES_MAX
 from node.app.daemon.queries import read
 from node.app.daemon.queries.membership import FAULTS_SHOWN_MAX, MOTION_KINDS
@@ -12,8 +14,8 @@ from node.base.codec import encode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId, Signature, Statement, VoteKind, statement_signing_bytes
 from node.edge.rpc import LISTED_MAX, OperatorRefusal
-from node.ledger.contracts import membership, schemas
-from node.ledger.contracts.access import ACCESS, Ask, Cancel, Grant
+from node.ledger.contracts import membership, rules, schemas
+from node.ledger.contracts.access import ACCESS, Ask, Cancel, Grant, GrantOnTerms, GrantTerms, Revoke
 from node.ledger.contracts.agreements import AGREEMENTS, Operation, Sign, Terms
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.evidence import NAME as EVIDENCE
@@ -66,6 +68,54 @@ def test_agreements_and_requests_are_found_by_the_beginning_of_their_ids():
     for topic, argument in (("agreements", "agreement"), ("access", "request")):
         with pytest.raises(OperatorRefusal, match=r"begins? with 'zz'"):
             read(topic, bench.state, {argument: "zz"})
+
+
+@pytest.mark.parametrize(
+    ("time", "agreement_state", "status"),
+    [("2099-12-31T23:59:59", "in force", "granted"), ("2100-01-01T00:00:00", "expired", "lapsed")],
+)
+def test_agreement_and_grant_last_through_their_last_day_and_end_at_midnight_utc(time, agreement_state, status):
+    bench = ContractBench(ACCESS, ("ada", "bob"))
+    bench.time_ms = parse_moment("2099-01-01")
+    end_ms = parse_until("2099-12-31")
+    bench.call("ada", "register", Register("rows", Digest(bytes(32))), contract=SHARING)
+    terms = Terms("Study", (OrgId("ada"), OrgId("bob")), ("ada/rows",), ("p",), (Operation.TRAIN,), end_ms, "")
+    agreement, _ = bench.call("ada", "draft", terms, contract=AGREEMENTS)
+    bench.call("bob", "sign", Sign(agreement), contract=AGREEMENTS)
+    agreed, _ = bench.call("bob", "request", Ask("ada/rows", "p", Operation.TRAIN, agreement, ""))
+    bench.call("ada", "grant", Grant(agreed))
+    limited, _ = bench.call("bob", "request", Ask("ada/rows", "other", Operation.TRAIN, None, ""))
+    bench.call("ada", "grant-terms", GrantOnTerms(limited, GrantTerms((Operation.TRAIN,), ends_ms=end_ms)))
+
+    bench.state.apply(Writes(((HEAD_KEY, encode(Head(Height(9), parse_moment(time)))),), ()))
+
+    (shown,) = read("agreements", bench.state, {})
+    assert (shown["state"], shown["until"]) == (agreement_state, "2099-12-31")
+    requests = read("access", bench.state, {})
+    assert [(entry["status"], entry["terms"]["until"]) for entry in requests] == [(status, "2099-12-31")] * 2
+    assert [grant["state"] for grant in read("grants", bench.state, {"org": "ada"})] == [status] * 2
+
+
+def test_a_rules_grant_after_a_revocation_waits_until_the_owner_declines_it():
+    bench = ContractBench(ACCESS, ("ada", "bob"))
+    bench.call("ada", "register", Register("rows", Digest(bytes(32))), contract=SHARING)
+    bench.state.apply(Writes(((HEAD_KEY, encode(Head(Height(9), 0))),), ()))
+    allowing = rules.RuleSet("open", ("rows",), (), (), rules.Otherwise(rules.Outcome.ALLOW, ""))
+    bench.call("ada", "deploy", rules.Deploy(allowing), contract=rules.RULES)
+
+    def ask():
+        return bench.call("bob", "request", Ask("ada/rows", "p", Operation.DOWNLOAD, None, ""))[0]
+
+    def status(request):
+        return read("access", bench.state, {"request": request.hex()})[0]["status"]
+
+    first = ask()
+    assert status(first) == "granted"
+    bench.call("ada", "revoke", Revoke(first, "Ended."))
+    second = ask()
+    assert (status(first), status(second)) == ("revoked", "waiting")
+    bench.call("ada", "revoke", Revoke(second, declines.NOT_ADMITTED))
+    assert status(second) == "refused"
 
 
 def test_requests_that_are_taken_back_without_end_hide_none_that_waits_or_stands():

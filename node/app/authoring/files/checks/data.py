@@ -39,9 +39,9 @@ def description_problems(label: str, purpose: str, columns: Iterable[sharing.Col
 
 def agreement_problems(terms: agreements.Terms, now_ms: int) -> Iterator[str]:
     """Why `agreements.draft` would be rejected. The lists must be sorted sets, and the drafter a party."""
-    yield from text_problems("the title", terms.title, agreements.TITLE_CHARACTERS_MAX, required=True)
+    yield from text_problems(Message.of("the title"), terms.title, agreements.TITLE_CHARACTERS_MAX, required=True)
     if len(terms.parties) < 2:
-        yield "the agreement has no other party; name at least one other member"
+        yield Message.of("the agreement has no other party; name at least one other member")
     for noun, count, count_max in (
         ("parties", len(terms.parties), agreements.PARTIES_MAX),
         ("data sets", len(terms.data), agreements.DATA_MAX),
@@ -55,7 +55,7 @@ def agreement_problems(terms: agreements.Terms, now_ms: int) -> Iterator[str]:
         yield from count_problems("the agreement", "beneficiaries", len(terms.scope.others), agreements.PARTIES_MAX)
     for org in terms.recipients or ():
         if org not in terms.parties:
-            yield f"the recipient {org} must be a party to the agreement"
+            yield Message.of("the recipient {org} must be a party to the agreement", org=org)
     for data in terms.data:
         if (owner := data_owner(data)) is None:
             yield Message.of(
@@ -63,21 +63,25 @@ def agreement_problems(terms: agreements.Terms, now_ms: int) -> Iterator[str]:
                 data=shown(data),
             )
         elif owner not in terms.parties:
-            yield f"{owner} owns {data}, so it must be a party to the agreement"
+            yield Message.of("{owner} owns {data}, so it must be a party to the agreement", owner=owner, data=data)
     for purpose in terms.purposes:
-        what = f"the purpose {shown(purpose)}"
+        what = Message.of("the purpose {purpose}", purpose=shown(purpose))
         yield from text_problems(what, purpose, agreements.PURPOSE_CHARACTERS_MAX, required=True)
-    yield from text_problems("the conditions text", terms.conditions, agreements.CONDITIONS_CHARACTERS_MAX, lines=True)
+    yield from text_problems(
+        Message.of("the conditions text"), terms.conditions, agreements.CONDITIONS_CHARACTERS_MAX, lines=True
+    )
     if terms.expires_ms <= now_ms:
-        yield f"the expiry {until_text(terms.expires_ms)} is in the past"
+        yield Message.of("the expiry {time} is in the past", time=until_text(terms.expires_ms))
     elif terms.expires_ms > now_ms + agreements.TERM_MS_MAX:
-        yield "the expiry is more than 100 years away; choose an earlier one"
+        yield Message.of("the expiry is more than 100 years away; choose an earlier one")
 
 
 def request_problems(request: Ask) -> Iterator[str]:
     """Why `access.request` would be rejected."""
-    yield from text_problems("the purpose", request.purpose, agreements.PURPOSE_CHARACTERS_MAX, required=True)
-    yield from text_problems("the message", request.words, WORDS_CHARACTERS_MAX, lines=True)
+    yield from text_problems(
+        Message.of("the purpose"), request.purpose, agreements.PURPOSE_CHARACTERS_MAX, required=True
+    )
+    yield from text_problems(Message.of("the message"), request.words, WORDS_CHARACTERS_MAX, lines=True)
 
 
 def _column_problems(column: schemas.SchemaColumn) -> Iterator[str]:

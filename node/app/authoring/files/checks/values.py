@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
+from node.base.messages import Message
 from node.base.types import is_data_name
 from node.ledger.contracts.contract import is_text
 
@@ -20,15 +21,19 @@ def text_problems(
 ) -> Iterator[str]:
     """Why a text is not `is_text`, or is empty although `required`."""
     if required and not text:
-        yield f"{what} is empty"
+        yield Message.of("{what} is empty", what=what)
     elif len(text) > characters_max:
-        yield f"{what} has {len(text):,} characters; the limit is {characters_max:,}"
+        yield Message.of(
+            "{what} has {count:,} characters; the limit is {limit:,}", what=what, count=len(text), limit=characters_max
+        )
     elif not is_text(text, characters_max, lines=lines):
         character = next(character for character in text if not is_text(character, 1, lines=lines))
         if not lines and character in "\r\n":
-            yield f"{what} contains a line break; write it in one line"
+            yield Message.of("{what} contains a line break; write it in one line", what=what)
         else:
-            yield f"{what} contains the control character U+{ord(character):04X}; remove it"
+            yield Message.of(
+                "{what} contains the control character U+{code:04X}; remove it", what=what, code=ord(character)
+            )
 
 
 def name_problems(kind: str, name: str) -> Iterator[str]:

@@ -14,6 +14,7 @@ from fractions import Fraction
 from typing import Any, Final
 
 from node.app.authoring.files.checks.values import shown
+from node.app.text.words import word
 from node.base.expressions import Place, Text
 from node.base.expressions.comparisons import Comparison, Junction, String, Sum, Variable, comparisons_in
 from node.base.messages import Message
@@ -120,8 +121,8 @@ def warnings_about(rules: RuleSet, known: KnownTexts) -> Iterator[str]:
                     "in rule {number}, {text} matches the {noun} of no {place}.",
                     number=number,
                     text=shown(literal.value),
-                    noun=noun,
-                    place=_WRITTEN_IN[noun],
+                    noun=word(noun),
+                    place=word(_WRITTEN_IN[noun]),
                 )
     required = [_requirements(line.when) for line in rules.lines]
     for index, later in enumerate(required):
@@ -185,7 +186,12 @@ def _spelling_mistakes(rules: RuleSet, noun: str, texts: Collection[str]) -> Ite
         folded = String(_folded(literal.value), literal.place)
         for text in sorted(texts):
             if folded.value and (number, text) not in matched and _matches(comparison, folded, _folded(text)):
-                words = f"{shown(literal.value)} misses the {noun} {shown(text)}: use the same case and spaces"
+                words = Message.of(
+                    "{written} misses the {noun} {text}: use the same case and spaces",
+                    written=shown(literal.value),
+                    noun=word(noun),
+                    text=shown(text),
+                )
                 yield number, Mistake(f"misspelt-{noun}", words, literal.place)
                 break
 
@@ -245,14 +251,16 @@ def _literal_mistake(comparison: Comparison, name: str, literal: String, domains
     has_match = text in values if is_equality else any(_holds(comparison, value) for value in values)
     if has_match:
         return None
-    words = f"{shown(text)} matches no {noun}; {_choices(text, values)}"
+    words = Message.of(
+        "{text} matches no {noun}; {choices}", text=shown(text), noun=word(noun), choices=_choices(text, values)
+    )
     return Mistake(f"unknown-{noun.replace(' ', '-')}", words, literal.place)
 
 
 def _choices(text: str, values: Collection[str]) -> str:
     for closest in get_close_matches(text.lower(), values, n=1):
-        return f"the closest is {shown(closest)}"
-    return f"choose from: {', '.join(sorted(filter(None, values)))}"
+        return Message.of("the closest is {value}", value=shown(closest))
+    return Message.of("choose from: {values}", values=", ".join(sorted(filter(None, values))))
 
 
 def _holds(comparison: Comparison, value: str) -> bool:

@@ -17,6 +17,7 @@ from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import validation_errors
 from node.base.expressions import ExpressionError
 from node.base.file_limits import CONTRACT_BYTES_MAX, OversizedError
+from node.base.messages import Message
 from node.ledger.contracts.rules import (
     BrokenRules,
     Compiled,
@@ -236,7 +237,7 @@ def _mistakes(file: RulesFile, members: Collection[str] | None, known: KnownText
     for number, mistake in dict.fromkeys(mistakes_in(file.rules, members, known)):
         words = mistake.words
         if mistake.code == UNKNOWN_MEMBER and members is not None:
-            words += ". If it has yet to join, add --future-member NAME"
+            words = Message.of("{problem}. If it has yet to join, add {--future-member NAME}", problem=words)
         spot = None
         if number:
             spot = locate_in_condition(file.source, number, file.rules.lines[number - 1].when, mistake.place)

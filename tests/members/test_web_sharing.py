@@ -1,0 +1,131 @@
+"""Pages and commands show the same status of requests, grants and contracts, and the editor keeps its text."""
+
+import re
+
+import pytest
+
+from node.api import Member
+from node.ledger.contracts import membership, rules
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
+from node.testing.cluster import Cluster
+from node.web import pages
+from tests.members.test_ended_access import allow, ask, revocation
+from tests.members.test_membership import pass_motion
+from tests.members.test_sharing_remotely import CONTRACT, preset, text_of
+from tests.members.test_stop_remains import command
+from tests.members.test_web import dashboard
+from tests.tools.sharing import add_rows, fetched, grant, say
+
+DATA = "m1/rows"
+ENGLISH = re.compile(r"[A-Za-z]{2,} [a-z]+ [a-z]{2,}")
+
+
+@pytest.fixture(autouse=True)
+def uncached(monkeypatch):
+    monkeypatch.setattr(pages, "FRESH_S", 0)
+
+
+async def read(browser, path, fields=None, language="en"):
+    """The text of a page's main content."""
+    _, _, page = await browser.open(path, fields, **{"Accept-Language": language})
+    return text_of(re.search("<main.*</main>", page, re.S)[0])
+
+
+async def test_contract_shows_the_version_in_force_and_can_be_stopped_while_it_refuses(tmp_path):
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (_, _, browser):
+        await add_rows(cluster, DATA, "age\n1\n", tmp_path)
+        await allow(cluster, "rows")
+        refusing = rules.RuleSet("rows", ("rows",), (), (), rules.Otherwise(rules.Outcome.REFUSE, ""))
+
+        async def assert_shown(status, version):
+            listed = " ".join((await command(cluster, "contract", "list")).output.replace("│", " ").split())
+            assert f"m1/rows {status} {version}" in listed
+            page = await read(browser, "/contracts/m1/rows")
+            assert page.startswith(f"m1/rows {status}")
+            assert f"Version {version} {status}" in page
+            assert f"Version {version - 1} superseded" in page
+
+        await say(cluster, "m1", "rules", "upgrade", rules.Upgrade(refusing, 0))
+        await cluster.until(lambda: not cluster["m1"].up.backend.status()["withdrawals"])
+        await assert_shown("active", 2)
+
+        form = preset((await browser.open("/contracts/m1/rows"))[2], "permits.stop")
+        _, _, question = await browser.open("/do/permits.stop", form)
+        if 'name="_seen"' in question:
+            await browser.open("/do/permits.stop", preset(question))
+        await cluster.until(lambda: not cluster["m1"].up.backend.status()["withdrawals"])
+        await assert_shown("closed", 3)
+        assert "/do/permits.stop" not in (await browser.open("/contracts/m1/rows"))[2]
+
+
+@pytest.mark.tier("release")
+async def test_editor_returns_to_its_text_and_refuses_unknown_names(tmp_path):
+    async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (_, _, browser):
+        await add_rows(cluster, DATA, "age\n1\n", tmp_path)
+
+        async def check(text):
+            status, headers, _ = await browser.open("/contracts/edit", {"text": text})
+            assert status == 303, "Back must not resubmit the form"
+            return headers["Location"]
+
+        unknown = await check(CONTRACT.replace('["rows"]', '["rowz"]'))
+        assert "You have no data set rowz" in await read(browser, unknown)
+        assert "/do/contracts" not in (await browser.open(unknown))[2]
+        stranger = await check(CONTRACT.replace("m2", "late"))
+        assert "name it under “Organisations that have yet to join”" in await read(browser, stranger)
+        assert "填入“尚未加入的机构”" in await read(browser, stranger, language="zh")
+
+        _, _, editor = await browser.open(await check(CONTRACT))
+        assert "<textarea" in re.search('action="/do/contracts.deploy".*?</form>', editor, re.S)[0]
+        edited = [*preset(editor, "contracts.deploy"), ("text", CONTRACT.replace("statistics", "evaluate"))]
+        question = await read(browser, "/do/contracts.deploy", edited, language="zh")
+        assert 'operation == "evaluate"' in question
+        assert not ENGLISH.findall(question)
+
+
+@pytest.mark.tier("release")
+async def test_revocation_shows_on_both_sides_and_a_later_request_is_refused(tmp_path):
+    async with (
+        Cluster(2, network="memory") as cluster,
+        dashboard(cluster) as (m1, _, browser),
+        dashboard(cluster, org="m2") as (m2, _, recipient),
+        Member(m1.folder.root) as owner,
+    ):
+        await add_rows(cluster, DATA, "age\n1\n", tmp_path)
+        await allow(cluster, "rows")
+        first = await ask(cluster, "rows")
+        await fetched(m2, DATA)
+        assert "Until No end date" in await read(recipient, f"/requests/{first.hex()}")
+
+        await owner.sharing.unauthorize(DATA, "m2")
+        await revocation(cluster, first)
+        page = await read(recipient, "/data")
+        assert "m1/rows revoked m2" in page
+        assert "Delete m1/rows" in page
+
+        again = await ask(cluster, "rows")
+        await revocation(cluster, again)
+        for site in (browser, recipient):
+            assert "access to m1/rows refused" in await read(site, f"/requests/{again.hex()}")
+            assert not ENGLISH.findall(await read(site, f"/requests/{again.hex()}", language="zh"))
+        assert f"{again.hex()[:8]} is refused" in (await command(cluster, "data", "requests")).output
+        assert (await owner.status())["unconfirmed"] == []
+
+
+@pytest.mark.tier("release")
+async def test_grant_of_a_suspended_member_is_blocked_in_page_and_command(tmp_path):
+    async with Cluster(4, network="memory") as cluster, dashboard(cluster) as (m1, _, browser):
+        await add_rows(cluster, DATA, "age\n1\n", tmp_path)
+        waiting = await ask(cluster, "rows")
+        assert not ENGLISH.findall(await read(browser, "/do/requests.grant", {"request": waiting.hex()}, "zh"))
+        id_ = await grant(cluster, DATA, "m4", Operation.DOWNLOAD)
+        await cluster.kill("m4")
+
+        await pass_motion(cluster, membership.Suspend("m4"))
+        await cluster.until(lambda: not membership.may_connect(view(m1.up.store.state, "membership"), "m4"))
+
+        assert (await read(browser, "/data")).count("m1/rows blocked m4") == 2
+        assert "m4 is suspended" in await read(browser, f"/requests/{id_.hex()}")
+        assert not ENGLISH.findall(await read(browser, f"/requests/{id_.hex()}", language="zh"))
+        assert f"{id_.hex()[:8]} is blocked: m4 is suspended" in (await command(cluster, "data", "requests")).output
