@@ -10,7 +10,8 @@ from typing import Final, NotRequired, TypedDict
 
 from node.api.arguments import parse_moment, parse_org
 from node.api.errors import InvalidArgument
-from node.api.oversight.audit_entries import USES, AuditEntry, Filter, as_csv, entry_of
+from node.api.oversight.answered_queries import answered_queries
+from node.api.oversight.audit_entries import AuditEntry, Filter, as_csv, entry_of, use_of
 from node.api.oversight.audit_permits import PermitInForce, permit_entry, permits_in_force
 from node.api.session import Session, run_in_thread
 from node.app.admin.audit_report import TIME_MS_MAX, Record, Report
@@ -19,6 +20,8 @@ from node.app.consent.lifecycle.overview import is_stopped_job, withdrawal_stop
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.users import OWNER, SSO_PREFIX, Users
+from node.app.text.study_text import study_state
+from node.app.text.timestamps import now_ms
 from node.base.atomic_files import atomic_write
 from node.core.permits import Journal, Kind, Name
 from node.edge.rpc import LISTED_MAX
@@ -81,6 +84,7 @@ class ApprovedUse(TypedDict):
     """The proposer."""
     state: str
     queries: int | None
+    """How many of a study's queries have read the data, as in the audit trail. None for a job."""
 
 
 class Audit:
@@ -218,9 +222,9 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
     for record in records:
         latest.append(record)
         total += 1
-        if record.event in USES:
+        if (use := use_of(record)) is not None:
             key = str(record.fields.get("data") or UNKNOWN_DATA), str(record.fields.get("org", ""))
-            counts[key]["ledger_only" if record.is_ledger_only else USES[record.event]] += 1
+            counts[key][use] += 1
             approvers[key].update(record.approved_by)
             labels[key].update(record.approver_labels)
             if record.event == "linkage-attempted":
@@ -251,8 +255,9 @@ def _approved_uses(facts: Facts) -> Iterator[ApprovedUse]:
     jobs = training.newest_jobs(view(facts.state, training.CONTRACT), LISTED_MAX)
     subjects: list[studies.StudyView | training.JobView] = [*plans, *jobs]
     journal = journal_of(facts.folder).read()
+    answered = answered_queries(facts.folder, facts.org) if plans else {}
     for subject in subjects:
-        queries = subject.asked if isinstance(subject, studies.StudyView) else None
+        queries = answered.get(subject.id.hex(), 0) if isinstance(subject, studies.StudyView) else None
         for approval in (approval for approval in subject.approvals if approval.org == facts.org):
             yield {
                 "data": facts.approved_data(subject.id, approval).get("data", UNKNOWN_DATA),
@@ -260,15 +265,17 @@ def _approved_uses(facts: Facts) -> Iterator[ApprovedUse]:
                 "id": subject.id.hex(),
                 "name": subject.terms.name,
                 "org": subject.proposer,
-                "state": _state_of(journal, subject),
+                "state": _state_of(facts, journal, subject),
                 "queries": queries,
             }
 
 
-def _state_of(journal: Journal, subject: studies.StudyView | training.JobView) -> str:
+def _state_of(facts: Facts, journal: Journal, subject: studies.StudyView | training.JobView) -> str:
+    # Imported lazily: loads the kinds of query.
+    from node.app.daemon.studies.documents import study_summary
+
     if isinstance(subject, training.JobView):
-        if is_stopped_job(journal, subject):
-            return "stopped"
-    elif withdrawal_stop(journal, Name.of(Kind.STUDY, subject.id)) is not None:
+        return "stopped" if is_stopped_job(journal, subject) else subject.state.name.lower()
+    if withdrawal_stop(journal, Name.of(Kind.STUDY, subject.id)) is not None:
         return "withdrawn"
-    return subject.state.name.lower()
+    return study_state(study_summary(facts.state, subject, now_ms(facts.state)))

@@ -8,10 +8,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from node.api.compute.machines import require_sandbox_for_others
 from node.api.compute.stores import task_store_of
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Session, no_progress, run_in_thread
+from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.training.files import program_of
+from node.api.training.model_arguments import is_model_file
 from node.api.training.model_files import read_model_file
 from node.app.authoring.files.job_toml import read_toml
 from node.app.authoring.files.program_table import source_fields
@@ -28,6 +30,7 @@ from node.base.sandbox.bundle import SOURCE_BYTES_MAX, BundleError, files_in, re
 from node.base.types import Digest
 from node.edge.rpc import topics
 from node.edge.rpc.actor import caller
+from node.edge.rpc.compute_shapes import LedgerTask
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.job import JobSpec
@@ -78,18 +81,22 @@ class Programs:
         try:
             require_reviewable(source)
         except BundleError as error:
-            raise InvalidArgument(f"the program could hide code, so its author must change it: {error}") from error
+            raise InvalidArgument(
+                Message.of("the program could hide code, so its author must change it: {error}", error=error)
+            ) from error
         return program.model_copy(update={"source": source})
 
     async def _find(self, which: Path | str) -> Program:
         if which in KINDS:
             return Program(kind="program", source=TASK_PROGRAMS.sources[str(which)])
         path = Path(which)
-        if path.suffix == ".safetensors":
-            return await run_in_thread(lambda: _program_in_model(path))
         # A folder that is named like an id must not stand in for that job's program.
-        if path.suffix == ".py" or (not re.fullmatch("[0-9a-f]*", str(which)) and await run_in_thread(path.is_dir)):
+        is_id = re.fullmatch("[0-9a-f]*", str(which)) is not None
+        if path.suffix == ".py" or (not is_id and await run_in_thread(path.is_dir)):
             return _program(_read(path))
+        # A command passes as text the path that `--model` takes, whatever its suffix.
+        if is_model_file(which) or (not is_id and await run_in_thread(path.is_file)):
+            return await run_in_thread(lambda: _program_in_model(path))
         tasks = await self._session.client.query(topics.IDS, kind="task", begin=str(which))
         jobs = await self._session.client.query(topics.IDS, kind="job", begin=str(which))
         # Any member can create an id with a given prefix between `show` and `allow`.
@@ -118,11 +125,18 @@ class Programs:
             inputs = read_inputs(task_store.document(Digest(bytes.fromhex(id_)), task["inputs"]))
         except FileNotFoundError as error:
             raise InvalidArgument(
-                f"this member has not received the task's program: {task['owner']} shares it only while the task "
-                "runs, with members that offer compute or own the data. If it has just started, try again shortly"
+                Message.of(
+                    "this member has not received the task's program: {owner} shares it only while the task runs, "
+                    "with members that offer compute or own the data. If it has just started, try again shortly",
+                    owner=task["owner"],
+                )
             ) from error
         if inputs.program.digest != task["program"]:
-            raise InvalidArgument(f"{task['owner']} sent a program that doesn't match the task's digest on the ledger")
+            raise InvalidArgument(
+                Message.of(
+                    "{owner} sent a program that doesn't match the task's digest on the ledger", owner=task["owner"]
+                )
+            )
         return _program(inputs.source)
 
     async def try_out(
@@ -196,7 +210,30 @@ class Programs:
 
     async def allow(self, which: Path | str) -> Program:
         """Add a program to the allowlist, so that any job may run it here. Review its source first."""
-        program = await self.get(which)
+        return await self._allow(await self.get(which), which)
+
+    async def allow_task(self, task: str, digest: str) -> Program:
+        """Like `allow` for a task's program, but after confirmation, and only if it is the one that you have read.
+
+        Args:
+            task: The task's id or a unique prefix.
+            digest: The SHA-256 of the program, as `get` returned it.
+
+        Raises:
+            InvalidArgument: The task has another program, or this machine has no sandbox.
+        """
+        id_ = (await self._session.find("task", task)).hex()
+        (record,) = await self._session.client.query(topics.TASKS, task=id_)
+        program = await self.get(id_)
+        if program.digest != digest:
+            raise InvalidArgument(
+                Message.of("nothing was allowed, because the task has another program; read it again")
+            )
+        await require_sandbox_for_others(self._session)
+        self._session.confirm(_allow_question(record, program))
+        return await self._allow(program, id_)
+
+    async def _allow(self, program: Program, which: Path | str) -> Program:
         subject: dict[str, Any] = {}
         prefix = str(which).lower()
         is_id = re.fullmatch("[0-9a-f]*", prefix) is not None
@@ -261,6 +298,18 @@ def functions_in(file: Path, source: str) -> set[str]:
     targets = [part for node in aliases for part in ast.walk(node)]
     assigned = {part.id for part in targets if isinstance(part, ast.Name) and isinstance(part.ctx, ast.Store)}
     return imported | assigned | {node.name for node in statements if isinstance(node, ast.FunctionDef)}
+
+
+def _allow_question(task: LedgerTask, program: Program) -> Question:
+    words = Message.of("Allow the program of the task {name!r} from {owner}?", name=task["name"], owner=task["owner"])
+    notes = [
+        Message.of("The program's SHA-256 is {digest}.", digest=program.digest),
+        Message.of("Any job or task of any member may then run it here, without another review."),
+        Message.of("On data that you have approved or granted, it can read all rows, and hide them in its results."),
+    ]
+    if task["data"]:
+        notes.append(Message.of("This task reads: {data}.", data=", ".join(task["data"])))
+    return Question(words=words, notes=tuple(notes))
 
 
 def _program(source: str) -> Program:

@@ -1,6 +1,7 @@
 """Compute offers and leases between members."""
 
 import asyncio
+import re
 import tomllib
 from collections.abc import Sequence
 from contextlib import suppress
@@ -10,8 +11,11 @@ from typing import Annotated
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from node.api.arguments import check_reason, parse_org, require_none
+from node.api.compute.lease_reasons import LEASE_REFUSALS
+from node.api.compute.machines import require_sandbox_for_others
+from node.api.compute.offer_text import offer_question
 from node.api.errors import InvalidArgument
-from node.api.session import Session
+from node.api.session import Question, Session
 from node.api.shapes import Lease, Lending
 from node.app.authoring.files.checks.compute import lease_problems, length_problems, offer_problems
 from node.app.text.units import duration_ms, rate_mbit_s, size_mb
@@ -19,7 +23,7 @@ from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import describe_errors
 from node.base.file_limits import OversizedError
 from node.base.findings.acceptance import accepting, require_accepted
-from node.base.messages import Message
+from node.base.messages import Message, recognize
 from node.edge.rpc import OperatorError, Outcome, topics
 from node.edge.rpc.calls import Calls
 from node.ledger.contracts.resources import (
@@ -41,6 +45,8 @@ MEMORY_MB_PER_CORE = 1_000
 """The default memory requirement of a task item."""
 OFFLINE = "is not connected"
 EMPTY_OFFER = Offer(Amount(), Amount(), 0)
+_HOURS = "^([01][0-9]|2[0-3]):[0-5][0-9]-([01][0-9]|2[0-3]):[0-5][0-9]$"
+_NEGATIVE = Message.of("the numbers of cores and GPUs cannot be negative")
 
 
 class AmountSpec(BaseModel):
@@ -106,9 +112,7 @@ class OfferFile(AmountSpec):
 
     orgs: Annotated[list[str], Field(alias="for")] = []
     """The members that may lease it, such as `["north", "west"]`. Default: all."""
-    hours: Annotated[str, Field(pattern="^([01][0-9]|2[0-3]):[0-5][0-9]-([01][0-9]|2[0-3]):[0-5][0-9]$")] = (
-        "00:00-00:00"
-    )
+    hours: Annotated[str, Field(pattern=_HOURS)] = "00:00-00:00"
     """A time window in UTC, such as `18:00-06:00`. No new work starts outside it. Default: the whole day."""
     lease: AmountSpec | None = None
     """The limit for a single lease. Defaults to the whole offer."""
@@ -165,6 +169,57 @@ class Resources:
                 await require_sandbox(self._session)
             return await self._session.submit("resources", *terms.call())
 
+    async def offer_machine(
+        self,
+        cpu: int,
+        *,
+        memory: str = "",
+        gpu: int = 0,
+        storage: str = "0 MB",
+        bandwidth: str = "",
+        orgs: Sequence[str] = (),
+        hours: str = "00:00-00:00",
+        longest: str = "1 d",
+    ) -> Outcome:
+        """Like `offer`, but without a file, and after confirmation. See docs/lending.md.
+
+        Args:
+            cpu: The number of cores to lend to all other members together.
+            memory: The memory, such as `16 GB`. Defaults to 1 GB per core.
+            gpu: The number of GPUs.
+            storage: The space for replicas of data sets.
+            bandwidth: The limit for other members' traffic, such as `100 Mbit/s`. Defaults to none.
+            orgs: The members that may use it. Defaults to all.
+            hours: The daily time window in UTC, such as `18:00-06:00`.
+            longest: The maximum duration of a lease.
+
+        Raises:
+            InvalidArgument: A value is invalid, or the offer has cores and this machine has no sandbox.
+        """
+        if min(cpu, gpu) < 0:
+            raise InvalidArgument(_NEGATIVE)
+        if not re.fullmatch(_HOURS, hours):
+            raise InvalidArgument(Message.of("write the hours as in 18:00-06:00, not as {hours!r}", hours=hours))
+        amounts = {"cpu": cpu, "memory": memory, "gpu": gpu, "storage": storage, "bandwidth": bandwidth}
+        await self._session.require_members(orgs)
+        spec = OfferFile.model_validate({**amounts, "for": list(orgs), "hours": hours, "longest": longest})
+        if spec.amount == Amount():
+            raise InvalidArgument(Message.of("offer at least one core, or some storage"))
+        terms = _offer_terms(spec)
+        require_none(offer_problems(terms.offer, None))
+        if terms.offer.total.cpu:
+            await require_sandbox_for_others(self._session)
+        has_offer = any(offer["org"] == self._session.settings.org for offer in (await self.get())["offers"])
+        self._session.confirm(offer_question(self._session.settings.org, terms, hours, replaces=has_offer))
+        return await self._session.submit("resources", *terms.call())
+
+    async def withdraw(self) -> Outcome:
+        """Withdraw this member's offer, after confirmation. Running items and active leases continue."""
+        words = Message.of("Withdraw the offer of {org}?", org=self._session.settings.org)
+        note = Message.of("Running items finish, and active leases run until they expire.")
+        self._session.confirm(Question(words=words, notes=(note,)))
+        return await self.offer(None)
+
     async def lease(
         self,
         length: str,
@@ -192,7 +247,7 @@ class Resources:
         """
         wait_ms = duration_ms(wait) if wait else 0
         if min(cpu, gpu) < 0:
-            raise InvalidArgument("the numbers of cores and GPUs cannot be negative")
+            raise InvalidArgument(_NEGATIVE)
         application = Apply(
             AmountSpec(cpu=cpu, memory=memory, gpu=gpu, storage=storage).amount, duration_ms(length), wait_ms or 60_000
         )
@@ -247,17 +302,14 @@ class Resources:
                 break
             await asyncio.sleep(POLL_S)
         if not is_possible:
-            advice = "Ask for less, or ask" if why_not else "Ask"
-            raise InvalidArgument(
-                Message.of(
-                    "no member can grant this lease now:{reasons}\n"
-                    "{advice} a member to offer enough with: {lepton resource offer}",
-                    reasons=_reasons(why_not),
-                    advice=advice,
-                )
-            )
-        advice = "" if wait_s else "\nTo wait for it, add --wait 2h"
-        raise InvalidArgument(f"no member can grant this lease now:{_reasons(why_not)}{advice}")
+            advice = Message.of("\nAsk a member to offer enough with: {lepton resource offer}")
+            if why_not:
+                advice = Message.of("\nAsk for less, or ask a member to offer enough with: {lepton resource offer}")
+        else:
+            advice = "" if wait_s else Message.of("\nTo wait for it, add --wait 2h")
+        raise InvalidArgument(
+            Message.of("no member can grant this lease now:{reasons}{advice}", reasons=_reasons(why_not), advice=advice)
+        )
 
 
 async def require_sandbox(session: Session) -> None:
@@ -278,8 +330,11 @@ async def require_sandbox(session: Session) -> None:
 
 
 def _reasons(why_not: dict[str, str | None]) -> str:
-    lines = "".join(f"\n  {org}: {why or 'has capacity but did not respond'}" for org, why in why_not.items())
-    return lines or " there are no offers"
+    lines = []
+    for org, why in why_not.items():
+        reason = recognize(why, LEASE_REFUSALS) if why else Message.of("has capacity but did not respond")
+        lines.append(Message(f"\n  {org}: ", reason))
+    return Message(*lines) or Message(" ", Message.of("there are no offers"))
 
 
 def _read_offer(path: Path, bandwidth: str) -> OfferTerms:
@@ -293,22 +348,34 @@ def _read_offer(path: Path, bandwidth: str) -> OfferTerms:
         raise InvalidArgument(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:
         raise InvalidArgument(f"{path} cannot be used: {describe_errors(error)}") from error
+    spec = spec.model_copy(update={"bandwidth": bandwidth or spec.bandwidth})
+    if spec.lease and spec.lease.bandwidth and not spec.bandwidth:
+        raise InvalidArgument(f"{path} limits the bandwidth of a lease, so it also needs a total `bandwidth`")
+    terms = _offer_terms(spec)
+    rates = terms.bandwidth if spec.bandwidth else None
+    require_none(f"{path}: {problem}" for problem in offer_problems(terms.offer, rates, terms.per_member))
+    return terms
+
+
+def _offer_terms(spec: OfferFile) -> OfferTerms:
     begin, _, end = spec.hours.partition("-")
     orgs = tuple(sorted(parse_org(org) for org in set(spec.orgs)))
-    lease_limit = spec.amount if spec.lease is None else spec.lease.amount
-    offer = Offer(spec.amount, lease_limit, duration_ms(spec.longest), orgs, _minute(begin), _minute(end))
-    total, per_lease = bandwidth or spec.bandwidth, spec.lease and spec.lease.bandwidth
-    if per_lease and not total:
-        raise InvalidArgument(f"{path} limits the bandwidth of a lease, so it also needs a total `bandwidth`")
-    rates = Bandwidth(_bandwidth_mbit_s(total), _bandwidth_mbit_s(per_lease or total)) if total else None
+    lease = spec.lease or spec
+    offer = Offer(spec.amount, lease.amount, duration_ms(spec.longest), orgs, _minute(begin), _minute(end))
+    rates = Bandwidth()
+    if spec.bandwidth:
+        rates = Bandwidth(_bandwidth_mbit_s(spec.bandwidth), _bandwidth_mbit_s(lease.bandwidth or spec.bandwidth))
     per_member = None if spec.per_member is None else spec.per_member.within(offer.total)
-    require_none(f"{path}: {problem}" for problem in offer_problems(offer, rates, per_member))
-    return OfferTerms(offer, rates or Bandwidth(), per_member)
+    return OfferTerms(offer, rates, per_member)
 
 
 def _bandwidth_mbit_s(text: str) -> int:
     if (mbit_s := rate_mbit_s(text)) < BANDWIDTH_MBIT_S_MIN:
-        raise InvalidArgument(f"the bandwidth must be at least {BANDWIDTH_MBIT_S_MIN} Mbit/s, not {text}")
+        raise InvalidArgument(
+            Message.of(
+                "the bandwidth must be at least {least} Mbit/s, not {text}", least=BANDWIDTH_MBIT_S_MIN, text=text
+            )
+        )
     return mbit_s
 
 

@@ -424,7 +424,7 @@ class Studies:
                 how = (
                     Message.of("run: {lepton study withdraw} {id}", id=id_)
                     if caller().via == "command"
-                    else "withdraw from it."
+                    else Message.of("withdraw from it.")
                 )
                 note = Message.of("The earlier version {id} is still active. To end it too, {how}", id=id_, how=how)
                 return replace(outcome, notes=(*outcome.notes, note))

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 from node.api.accepting import takes_accept
 from node.api.arguments import check_reason
 from node.api.compute.archive import archive_name, write_archive
+from node.api.compute.details import with_details
 from node.api.compute.held_results import to_review
 from node.api.compute.machines import require_machine
 from node.api.compute.stores import submissions_of, task_store_of
@@ -29,6 +30,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.creation import member_passphrase
 from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
+from node.app.tasks.file_keys import daemon_data_keys
 from node.app.tasks.new_inputs import NewInputs
 from node.app.tasks.submissions import Submissions
 from node.app.text.units import counted
@@ -40,18 +42,17 @@ from node.base.types import Digest, data_owner
 from node.core.permits import Name
 from node.edge.rpc import DaemonRefused, Outcome, topics
 from node.edge.rpc.actor import caller
-from node.edge.rpc.compute_shapes import LedgerLending, LedgerTask, Submission
+from node.edge.rpc.compute_shapes import LedgerLending, Submission
 from node.edge.storage import load_data_keys
 from node.engine.tasks import TaskStore
 from node.engine.tasks.logs import read_logs
-from node.engine.tasks.summary import explained
 from node.ledger.contracts.tasks import Propose, RangeId, Source, Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
 
 if TYPE_CHECKING:
     from node.app.tasks.taskfile import TaskFile
 
-NOT_ENDED = "the task has not ended yet; wait for it, or stop it"
+NOT_ENDED = Message.of("the task has not ended yet; wait for it, or stop it")
 _BLANK_LETTERS = "\u115f\u1160\u3164\uffa0"
 """The Hangul fillers, which count as letters."""
 
@@ -204,8 +205,10 @@ class Tasks:
         grant_ids = await self._grants([source.data for source in rest.terms.sources], rest.terms.purpose)
         sources = tuple(Source(data, grant) for data, grant in grant_ids.items())
         rest = replace(rest, terms=replace(rest.terms, sources=sources))
-        passphrase = member_passphrase(session.folder, session.settings, session.passphrase)
-        keys = [key.secret for key in await run_in_thread(lambda: load_data_keys(session.folder, passphrase))]
+        keys = daemon_data_keys(session.folder)
+        if keys is None:
+            passphrase = member_passphrase(session.folder, session.settings, session.passphrase)
+            keys = [key.secret for key in await run_in_thread(lambda: load_data_keys(session.folder, passphrase))]
         limits = {"run_at_most": run_at_most, "item_run_at_most": item_run_at_most}
         return await self._propose(
             lambda inputs: prepare_retry(session.folder, rest, keys, inputs, **limits),
@@ -340,7 +343,7 @@ class Tasks:
         """Return a task's progress, its runners and the excluded members."""
         id_ = await self._session.find("task", task)
         (match,) = await self._session.client.query(topics.TASKS, task=id_.hex())
-        return await run_in_thread(lambda: _with_details(self._task_store, match))
+        return await run_in_thread(lambda: with_details(self._task_store, match))
 
     def end(self, task: str) -> TaskResult | None:
         """Return the result of one of this member's tasks, or None while it runs. Needs the full id.
@@ -355,7 +358,10 @@ class Tasks:
     def _require_kept(self, task: Digest) -> None:
         if self._task_store.is_purged(task):
             raise InvalidArgument(
-                f"task {task.hex()[:12]} was purged, so its inputs, results and logs are gone; run its task file again"
+                Message.of(
+                    "task {id} was purged, so its inputs, results and logs are gone; run its task file again",
+                    id=task.hex()[:12],
+                )
             )
 
     def results(self, task: str) -> Path:
@@ -405,7 +411,10 @@ class Tasks:
         ranges = self._ranges(id_)
         if any(self._task_store.is_unread(held_range, caller().name) for held_range in ranges):
             raise InvalidArgument(
-                f"another result has arrived since the task's were listed; read it first: lepton task review {id_[:12]}"
+                Message.of(
+                    "another result has arrived since the task's were listed; read it first: lepton task review {id}",
+                    id=id_[:12],
+                )
             )
         store = self._task_store
         content = repr([(held.start, digest_of(store.held_result(held))) for held in ranges])
@@ -430,7 +439,9 @@ class Tasks:
     def _held(self, task: str) -> Sequence[Waiting]:
         held = self._results(self._ranges(task))
         if not task or not held:
-            raise InvalidArgument("specify one task with results to review; to list them: lepton task review")
+            raise InvalidArgument(
+                Message.of("specify one task with results to review; to list them: lepton task review")
+            )
         # Earlier tasks count too: a member could replace the task that was reviewed by one with a similar id.
         if sum(id_.hex().startswith(task) for id_ in self._task_store.ever_held()) > 1:
             raise InvalidArgument(
@@ -443,7 +454,7 @@ class Tasks:
         """List all members' most recent tasks."""
         tasks = await self._session.client.query(topics.TASKS)
         store = self._task_store
-        return await run_in_thread(lambda: [_with_details(store, task) for task in tasks])
+        return await run_in_thread(lambda: [with_details(store, task) for task in tasks])
 
 
 def sharing_of(
@@ -460,21 +471,6 @@ def sharing_of(
     if files:
         return Sharing({}, (), is_open=False, unused_providers=others)
     return Sharing({}, others, is_open=True)
-
-
-def _with_details(store: TaskStore, task: LedgerTask) -> Task:
-    """Add what only a task's owner knows: its error, and why it rejected a member's result."""
-    id_ = Digest(bytes.fromhex(task["id"]))
-    end = None if task["state"] == "active" else store.end(id_)
-    left_out = store.with_faults(id_, task["left_out"])
-    error = None if end is None else end["error"]
-    return {
-        **task,
-        "why": explained(task["why"]),
-        "left_out": left_out,
-        "error": error,
-        "is_purged": store.is_purged(id_),
-    }
 
 
 def _is_visible_letter(char: str) -> bool:

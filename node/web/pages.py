@@ -30,6 +30,8 @@ from node.app.jobs.progress import format_loss, rounds_of
 from node.app.text.disclosures import EXACT_RISKS
 from node.app.text.keep_until import day_before
 from node.app.text.query_text import query_text
+from node.app.text.study_text import ending, study_state
+from node.app.text.task_text import task_progress, task_states
 from node.app.text.timestamps import iso
 from node.base.errors import ExplainedError
 from node.base.messages import is_warning
@@ -115,6 +117,10 @@ class Pages:
             loss=format_loss,
             rounds=rounds_of,
             query_text=query_text,
+            study_ending=ending,
+            study_state=study_state,
+            task_progress=task_progress,
+            task_states=task_states,
             share=share_text,
             controls=controls_for,
             readable=partial(json.dumps, indent=1, ensure_ascii=False),

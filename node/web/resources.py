@@ -7,15 +7,18 @@ from starlette.requests import Request
 from node.api import Member
 from node.api.compute.submission_text import submission_rows
 from node.app.text.units import format_duration, format_mb
+from node.edge.rpc.inbox_shapes import ids_of
 from node.web.pages import PageData
 from node.web.sessions import may
+from node.web.tasks import listing
 
 
 async def resources(member: Member, request: Request) -> PageData:
     """The page `/resources`."""
     status, lending, tasks = await asyncio.gather(
-        member.status(), member.resources.get(measure=True), member.tasks.list()
+        member.status(), member.resources.get(measure=True), listing(request, member)
     )
+    awaiting = ids_of(await member.inbox(), "program")
     # Listing them counts as reading them.
     held = await asyncio.to_thread(member.tasks.waiting) if may(request, "tasks.review") else []
     submissions = await member.tasks.submissions() if may(request, "tasks.submissions") else []
@@ -28,6 +31,9 @@ async def resources(member: Member, request: Request) -> PageData:
             "status": status,
             "resources": lending,
             "tasks": tasks,
+            "awaiting": [task for task in tasks if task["id"] in awaiting],
+            "own_offer": next((offer for offer in lending["offers"] if offer["org"] == status["org"]), None),
+            "others": sorted(peer["org"] for peer in status["peers"]),
             # Results that nobody has reviewed may contain rows.
             "held": held,
             "submissions": [(submission, submission_rows(submission)) for submission in submissions],

@@ -133,6 +133,8 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         page("/linkages/{linkage}", linkages.linkage, "pages.data"),
         page("/resources", resources.resources, "pages.resources"),
         page("/tasks/{task}", tasks.task_detail, "pages.resources"),
+        page("/tasks/{task}/logs", tasks.task_logs, "tasks.logs"),
+        page("/tasks/{task}/program", tasks.task_program, "programs.allow_task"),
         slow("/tasks/{task}/results.zip", tasks.results_file, "tasks.download"),
         page("/members", members.members, "pages.members"),
         page("/history", history.blocks, "pages.history"),

@@ -1,6 +1,8 @@
 """A task's page, and what a user may see of its results there and in the HTTP API."""
 
 import asyncio
+import json
+import re
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,8 +18,11 @@ from node.api.shapes import ItemLog, Task, TaskResult
 from node.api.tasks import NOT_ENDED
 from node.app.folder.settings import Folder
 from node.app.tasks.approved_runs import is_withheld
-from node.base.types import Digest
+from node.base.messages import Message
+from node.base.sandbox.bundle import files_in
+from node.base.types import Digest, data_owner
 from node.base.work import without_details
+from node.edge.rpc.inbox_shapes import ids_of
 from node.engine.tasks.items import with_earlier
 from node.engine.tasks.store import TaskStore
 from node.web.pages import PageData
@@ -25,19 +30,64 @@ from node.web.permissions import require, without_paths
 from node.web.staging import StagingDirectory, staged_text
 
 FAILURES_SHOWN_MAX: Final = 100
-_NOT_SHOWN: Final = "The reason is shown to the users who may read the task's results."
-_WITHHELD: Final = "the approval of this run is no longer in force, so its results, files and logs stay on the server"
+VALUE_CHARACTERS_MAX: Final = 20_000
+"""How much of a result's value the page shows. The download has all of it."""
+_NOT_SHOWN: Final = Message.of("The reason is shown to the users who may read the task's results.")
+_WITHHELD: Final = Message.of(
+    "the approval of this run is no longer in force, so its results, files and logs stay on the server"
+)
+_NOT_ALL_SUCCEEDED: Final = Message.of("not all items succeeded")
 
 
 async def task_detail(member: Member, request: Request) -> PageData:
     """The page `/tasks/ID`."""
     task = await get(request, member, request.path_params["task"])
-    is_own = task["owner"] == (await member.status())["org"]
+    org = (await member.status())["org"]
+    is_own = task["owner"] == org
+    is_kept = not task["is_purged"] and not await asyncio.to_thread(_is_withheld, request, task["id"])
     end = None
-    if is_own and _may_read(request, task) and not task["is_purged"]:
+    if is_own and is_kept and _may_read(request, task):
         end = await result(request, member, task["id"])
-    facts = {"task": task, "is_own": is_own, "result": end, "failures_max": FAILURES_SHOWN_MAX}
+    value = ""
+    if end is not None and end["value"] is not None:
+        value = await asyncio.to_thread(json.dumps, end["value"], indent=1, ensure_ascii=False)
+    facts = {
+        "task": task,
+        "is_own": is_own,
+        "has_logs": is_kept and (is_own or org in map(data_owner, task["data"])),
+        "awaits_allowance": task["id"] in ids_of(await member.inbox(), "program"),
+        "result": end,
+        "value": value[:VALUE_CHARACTERS_MAX],
+        "is_value_cut": len(value) > VALUE_CHARACTERS_MAX,
+        "failures_max": FAILURES_SHOWN_MAX,
+    }
     return PageData("task.html", task["name"], facts, is_assigned=task["id"] in request.state.user.studies)
+
+
+async def task_logs(member: Member, request: Request) -> PageData:
+    """The page `/tasks/ID/logs`: the runs of the first failed items, or with `?item=N`, those of one item."""
+    checked = await require(request, "tasks.logs", {"task": request.path_params["task"]})
+    task = await get(request, member, checked["task"])
+    item = request.query_params.get("item", "").strip()
+    if not re.fullmatch("[0-9]{0,9}", item):
+        raise InvalidArgument(Message.of("An item's number is a whole number, from 0."))
+    runs = await logs(request, member, task["id"], int(item) if item else None)
+    return PageData("task_logs.html", "Task logs", {"task": task, "item": item, "runs": runs}, is_live=False)
+
+
+async def task_program(member: Member, request: Request) -> PageData:
+    """The page `/tasks/ID/program`: the source of a task's program, and the form that allows it."""
+    task = await get(request, member, request.path_params["task"])
+    facts: dict[str, object] = {"task": task, "digest": "", "error": ""}
+    try:
+        program = await member.programs.get(task["id"])
+    except InvalidArgument as error:
+        facts["error"] = str(error)
+    else:
+        facts["digest"] = program.digest
+        facts["files"] = {name: text.replace("\r\n", "\n") for name, text in files_in(program.source).items()}
+        facts["is_allowed"] = await asyncio.to_thread(member.programs.is_allowed, program)
+    return PageData("task_program.html", "Program source", facts, is_live=False)
 
 
 async def results_file(request: Request) -> Response:
@@ -172,8 +222,8 @@ def _may_read(request: Request, task: Task) -> bool:
 def _visible(request: Request, task: Task) -> Task:
     """Why a member's result was rejected may quote values, and the number of failures depends on them. Blocks."""
     if task["state"] != "active" and _is_withheld(request, task["id"]):
-        return {**task, "left_out": {}, "error": _WITHHELD}
+        return {**task, "left_out": {}, "error": _WITHHELD, "collected": None}
     if _may_read(request, task):
         return task
     left_out = dict.fromkeys(task["left_out"], _NOT_SHOWN)
-    return {**task, "left_out": left_out, "error": task["error"] and "not all items succeeded"}
+    return {**task, "left_out": left_out, "error": task["error"] and _NOT_ALL_SUCCEEDED}

@@ -64,5 +64,5 @@ def test_shared_files_are_announced_and_failures_give_an_exit_code(tmp_path, too
     assert (uncombined.exit_code, str(uncombined.exception)) == (1, "the results could not be combined")
     assert "ZeroDivisionError" in uncombined.stderr
     assert "failed (1 of 2 items failed)" in shown
-    assert (listed.count("failed"), listed.count("done")) == (2, 2)
+    assert (listed.count("failed"), listed.count("ended")) == (2, 4)
     tools.assert_clean(site.logs())

@@ -19,6 +19,7 @@ FROZEN = (
     "ledger/",
     "app/documents/",
     "core/permits/gate.py",
+    "engine/tasks/reasons.py",
     "app/daemon/studies/agent.py:DATA_UNUSABLE",
     "analytics/reports/",
     "analytics/sums/vetoes.py",

@@ -152,7 +152,7 @@ async def test_an_approver_chooses_only_among_registered_data_sets(tmp_path):
             assert (await both.open("/do/studies.approve", refused))[0] == 403, refused
         assert (await both.open("/do/studies.approve", {"study": study, "data[]": "data/rows.csv"}))[0] == 422
         assert (await both.open("/do/studies.propose", {"file": str(m1.folder.settings)}))[0] == 403
-        assert "no job begins" in (await both.open("/do/programs.allow", {"which": str(rows.parent)}))[2]
+        assert (await both.open("/do/programs.allow", {"which": str(rows.parent)}))[0] == 422
         await confirmed(both, "studies.approve", fields)
 
         assert net.read("m1", "study", study=study)["sites"]["m1"]["data_sets"] == ["m1/registered"]

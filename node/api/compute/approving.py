@@ -27,6 +27,7 @@ from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.policy import may_run
+from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Permit, Stop
 from node.edge.rpc import Outcome
@@ -46,7 +47,9 @@ def approve(session: Session, prefix: str) -> Outcome:
     id_, digest = submission["id"], submission["program"]
     if submission["own_data"]:
         if not submission["versions"]:
-            raise InvalidArgument("this task was listed without the versions of its data; ask its user to run it again")
+            raise InvalidArgument(
+                Message.of("this task was listed without the versions of its data; ask its user to run it again")
+            )
         title = f"task {submission['name']} of {submission['user']}"
         decision = Decision(kind="submission", subject=id_, title=title, terms=tuple(submission_rows(submission)))
         sign_off = SignOff(folder, session.settings.approvals.people)

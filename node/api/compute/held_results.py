@@ -8,7 +8,9 @@ from node.engine.tasks import TaskStore
 from node.ledger.contracts.tasks import RangeId
 
 TEXT_BYTES_MAX: Final = 1 << 20
-NOT_SHOWN: Final = "(This file is large or not text. To read it, run on the server: lepton task review --out FOLDER)"
+NOT_SHOWN: Final = (
+    "(This file is large or not text. The operator can decrypt it on the server with: lepton task review)"
+)
 
 
 def to_review(store: TaskStore, range_id: RangeId, out: Path | None = None) -> list[dict[str, Any]]:

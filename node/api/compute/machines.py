@@ -7,6 +7,7 @@ from typing import Any
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.edge.rpc import topics
 from node.ledger.contracts.resources import Amount
 
@@ -41,6 +42,17 @@ async def require_machine(session: Session, needs: Amount, lenders: Sequence[str
         able &= {org, *lenders}
     if able <= {peer["org"] for peer in status["peers"] if not peer["connected"]}:
         session.say(f"The task will wait: no member that can run it is connected ({', '.join(sorted(able))}).")
+
+
+async def require_sandbox_for_others(session: Session) -> None:
+    """Raise `InvalidArgument` unless the daemon has a sandbox. Only a command on the server can do without one."""
+    if await session.client.sandbox_failure() is not None:
+        raise InvalidArgument(
+            Message.of(
+                "nothing was changed, because this machine has no sandbox for other members' programs. The operator "
+                "can find the cause on the server with: lepton doctor"
+            )
+        )
 
 
 def _machine(amount: Mapping[str, Any]) -> str:

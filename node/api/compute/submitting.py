@@ -56,7 +56,7 @@ CONFIG_CHARACTERS_MAX: Final = 10_000
 """An approver reads the `config` of a task on this member's data."""
 TEXTS_BYTES_MAX: Final = 1 << 20
 """The total size of the uploads that an approver gets to read. The smallest come first."""
-_ONE_RUN: Final = "each run on this member's data needs approval, so run the task file again instead"
+_ONE_RUN: Final = Message.of("each run on this member's data needs approval, so run the task file again instead")
 
 
 def staged_task(path: Path, source: str, uploads: Sequence[Path]) -> TaskFile:
@@ -87,8 +87,10 @@ async def require_sandbox(session: Session) -> None:
     """Raise `InvalidArgument` unless the daemon has a sandbox."""
     if await session.client.sandbox_failure() is not None:
         raise InvalidArgument(
-            "a remote user's task runs only in the sandbox, and the server has none. Ask its administrator to run: "
-            "lepton doctor"
+            Message.of(
+                "a remote user's task runs only in the sandbox, and the server has none. Ask its administrator to run: "
+                "lepton doctor"
+            )
         )
 
 
@@ -102,14 +104,17 @@ def rest_to_retry(session: Session, task: Digest) -> Rest:
 async def check_retry(session: Session, rest: Rest) -> bool:
     """Whether the retry of these items counts as a remote user's task. Raises `InvalidArgument` if it may not run."""
     folder, is_command = Folder(session.folder), caller().via == "command"
-    if is_command and not Submissions(folder).is_remote(rest.terms.inputs):
+    # The operator chose such a task's program and inputs, and a retry can change neither.
+    if (is_command or caller().is_admin) and not Submissions(folder).is_remote(rest.terms.inputs):
         return False
     await require_sandbox(session)
     if not is_command and any(data_owner(source.data) == session.settings.org for source in rest.terms.sources):
         raise InvalidArgument(_ONE_RUN)
     program, on_data = rest.terms.program.hex(), bool(rest.terms.sources)
     if not await run_in_thread(lambda: may_run(Programs(folder), program, on_data=on_data)):
-        raise InvalidArgument("the task's program is not allowed here; run the task file again to ask an approver")
+        raise InvalidArgument(
+            Message.of("the task's program is not allowed here; run the task file again to ask an approver")
+        )
     return True
 
 

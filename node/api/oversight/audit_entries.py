@@ -168,6 +168,13 @@ class Filter:
         return any(name in self.descendants or _is_named(name, self.data, self.own) for name in record.data)
 
 
+def use_of(record: Record) -> str | None:
+    """What a record counts as in a summary; None if it is no use of data."""
+    if record.event in USES and record.is_ledger_only:
+        return "ledger_only"
+    return USES.get(record.event)
+
+
 def entry_of(record: Record) -> AuditEntry:
     """The record in words."""
     fields = record.fields

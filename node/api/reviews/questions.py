@@ -24,7 +24,7 @@ from node.app.folder.settings import Folder
 from node.app.jobs.terms import site_argument_notes
 from node.app.tasks.allowlist import Programs
 from node.app.text.budgets import NOT_CHARGED
-from node.base.messages import has_code
+from node.base.messages import Message, has_code
 from node.base.types import Digest
 from node.edge.rpc import topics
 from node.edge.rpc.calls import Calls
@@ -36,17 +36,22 @@ NO_BUDGET = "This data has no budget to charge. If it is a copy of a data set th
 async def confirm_study(session: Session, study: Study, checked: StudyReview, *, allow_without_me: bool) -> None:
     """Ask whether to approve or resume a study with the data that the daemon has checked."""
     id_, privacy, published = short(study["id"]), study.get("privacy"), published_facts(study, checked)
-    words = f"Approve study {id_} and answer its queries with your data?"
+    words = Message.of("Approve study {id} and answer its queries with your data?", id=id_)
     if privacy and privacy["unit"]:
-        words = f"Confirm that {privacy['unit']} identifies a person in your data, and approve study {id_}?"
+        words = Message.of(
+            "Confirm that {unit} identifies a person in your data, and approve study {id}?",
+            unit=privacy["unit"],
+            id=id_,
+        )
     allows_without = allow_without_me or session.settings.org in study["allow_without"]
     notes = (*checked["notes"], *disclosures(study, allows_without=allows_without))
     question = Question(published, "your approval", words=words, notes=notes)
     if study.get("changes_only_data") and not allow_without_me:
         question = _refresh_question(study, checked)
     if study.get("paused"):
-        action = "Resume" if privacy else "Accept that risk, and resume"
-        words = f"{action} study {id_} without the excluded persons?"
+        words = Message.of("Accept that risk, and resume study {id} without the excluded persons?", id=id_)
+        if privacy:
+            words = Message.of("Resume study {id} without the excluded persons?", id=id_)
         question = Question(words=words, notes=notes if allow_without_me else tuple(checked["notes"]))
         # A resumption publishes nothing, and names its data as NAME@NUMBER.
         published, checked = (), checked | {"data": checked["data"].partition("@")[0]}
@@ -162,7 +167,10 @@ def _refresh_question(study: Study, checked: StudyReview) -> Question:
     notes = [note for note in checked["notes"] if not has_code(note, "options-kept")]
     published = [*published_facts(study, checked)]
     published += [(f"new levels of {column}", ", ".join(levels)) for column, levels in checked["levels"].items()]
-    words = f"Continue study {short(study['id'])} with this data? Its terms are unchanged, and its quota starts again."
+    words = Message.of(
+        "Continue study {id} with this data? Its terms are unchanged, and its quota starts again.",
+        id=short(study["id"]),
+    )
     return Question(tuple(published), "your approval", words=words, notes=tuple(notes))
 
 

@@ -13,8 +13,11 @@ from node.app.authoring.files.plan_changes import cohort_rows, column_rows
 from node.app.text.timestamps import iso
 from node.base.messages import Message, has_code
 
-_CHANGING_TERMS: Final = ("state", "waiting for", "data owners", "may be left out", "quota", "spent", "remaining")
-"""Other members can change these while the approver reads, which would void the confirmation."""
+_CHANGING_TERMS: Final = (
+    *("state", "waiting for", "suspended or left", "data owners", "may be left out"),
+    *("quota", "spent", "remaining", "your omitted columns"),
+)
+"""Others can change these while the approver reads, which would void the confirmation, or the approval changes them."""
 _REFRESH_LABELS: Final = ("Purpose", "Data", WHO_SEES)
 
 
@@ -40,8 +43,8 @@ def study_review(
         *(("", text) for text in effects if text not in specific),
         *(row for row in term_rows(study) if row[0] not in _CHANGING_TERMS),
         *facts.items(),
-        *((f"column {name}", text) for name, text in column_rows(plan)),
-        *((f"cohort {name}", text) for name, text in cohort_rows(plan)),
+        *((Message.of("column {name}", name=name), text) for name, text in column_rows(plan)),
+        *((Message.of("cohort {name}", name=name), text) for name, text in cohort_rows(plan)),
     ]
     review = build_review(study, data, answers, (*notes, *specific), details)
     return _only_the_change(review) if study.get("changes_only_data") else review
@@ -78,6 +81,7 @@ def _seen(study: Study, facts: dict[str, str]) -> Iterator[str]:
         analysts=", ".join(study["analysts"]),
         owners=", ".join(study["owners"]),
     )
+    yield Message.note("review-result-readers", "At each of them, only admins and assigned analysts see results.")
     if is_exact(study):
         yield Message.note("review-who-queries", "Any person whom an analyst's organisation assigns can ask queries.")
     privacy = study.get("privacy")

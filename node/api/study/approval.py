@@ -56,7 +56,9 @@ async def prepared_approval(
         raise InvalidArgument(Message.of("{--basis} applies only to {--dataset}; a file needs no grant"))
     is_folder = bool(data) and bool(await run_in_thread(Path(data).is_dir))
     if is_folder and not await run_in_thread(lambda: is_parquet_folder(Path(data))):
-        raise InvalidArgument(f"{data} is a folder without Parquet files, but a study needs a table")
+        raise InvalidArgument(
+            Message.of("{data} is a folder without Parquet files, but a study needs a table", data=data)
+        )
     if data and details.get("privacy"):
         raise InvalidArgument(
             Message.of(

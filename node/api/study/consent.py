@@ -14,8 +14,10 @@ async def give_consent(session: Session, study: Study) -> Outcome:
     """Consent after confirmation, without approving or ending the study."""
     from node.api.study.text import WITHOUT_ALLOWED
 
-    require_consent_possible(session, study, "this consent")
-    words = f"Permanently allow the other owners of study {short(study['id'])} to query their tables without you?"
+    require_consent_possible(session, study, Message.of("this consent"))
+    words = Message.of(
+        "Permanently allow the other owners of study {id} to query their tables without you?", id=short(study["id"])
+    )
     session.confirm(Question(words=words, notes=(WITHOUT_ALLOWED,)))
     return await submit_consent(session, study)
 

@@ -10,26 +10,30 @@ from node.app.authoring.files.about_table import about_rows
 from node.app.text.disclosures import EXACT_RISKS
 from node.app.text.keep_until import day_before
 from node.app.text.member_lists import LISTED_MAX
+from node.app.text.study_text import study_state
 from node.app.text.units import counted
+from node.app.text.words import word
 from node.base.messages import Message
 from node.edge.rpc.actor import caller
 from node.edge.rpc.study_shapes import StudyPrivacy
 from node.learning.spec.privacy import describe_unit
 
 HIDDEN_SITES_MIN = 3
-WITHOUT_ALLOWED = (
+WITHOUT_ALLOWED = Message.of(
     "You permanently allow the other owners to query the same tables without you, such as after you withdraw. "
     "Comparing those results with earlier ones reveals your sums, which can be a single row's values. Each study "
     "needs its own consent."
 )
-WITHOUT_FORBIDDEN = (
+WITHOUT_FORBIDDEN = Message.of(
     "Once the study has had queries, the other owners may not query the same tables without you, even after you "
     "withdraw, because comparing the results can reveal your single rows."
 )
 WITHOUT_DENIED = Message.of(
     "{without_forbidden} To allow it, pass {--allow-without-me}.", without_forbidden=WITHOUT_FORBIDDEN
 )
-AMENDMENT_FORBIDDEN = "Once the study has had queries, an amendment may leave you out only with your consent."
+AMENDMENT_FORBIDDEN = Message.of(
+    "Once the study has had queries, an amendment may leave you out only with your consent."
+)
 AFTER_WITHDRAWAL = Message.of(
     "If it is a guarded study that has had queries, the other owners need your consent to continue it without you. If "
     "it is also exclusive, they need that for any study of the same tables. Comparing the results can reveal your "
@@ -44,18 +48,25 @@ RISKS = (
     "It can also send false counts to pass the rules on pooled rows.",
 )
 """The dashboard translates these."""
-_COMPLETE_CASES = "a query may also exclude the rows of a cohort that lack one of its columns"
-SMALL_COUNTS_PRINTED = "printed, even a count of 1"
+_COMPLETE_CASES = Message.of("a query may also exclude the rows of a cohort that lack one of its columns")
+_NOT_EXCLUSIVE = Message.of("no: its owners don't veto other studies of its tables")
+_EXACT = Message.of("exact: the analysts could compute individual values")
+_MASKS = Message.of("Masks hide your own sums, unless a query uses `site`, or you or the other owners lack rows.")
+SMALL_COUNTS_PRINTED = Message.of("printed, even a count of 1")
 SMALL_COUNTS_RISK = Message.finding(
     "small-counts-printed", "Results print every count, so a published table can show that only one person has a value."
 )
-WITHOUT_EXACT = "The other owners may continue without you, such as after you withdraw. That reveals your sums."
-PRIVATE_LIMITS = (
+WITHOUT_EXACT = Message.of(
+    "The other owners may continue without you, such as after you withdraw. That reveals your sums."
+)
+PRIVATE_LIMITS = Message.of(
     "The noise is added at your site, so this holds even if all other members collude or modify their software. It "
     "doesn't cover the published count, how long your daemon takes to answer, or other uses of the same data. A person "
     "who is also in another owner's data is protected less."
 )
-WITHOUT_PRIVATE = "The other owners may continue without you, such as after you withdraw. The guarantee still holds."
+WITHOUT_PRIVATE = Message.of(
+    "The other owners may continue without you, such as after you withdraw. The guarantee still holds."
+)
 
 
 def state_text(state: str, reason: str) -> str:
@@ -68,31 +79,41 @@ def state_text(state: str, reason: str) -> str:
 def term_rows(study: Study, offline: Sequence[str] = ()) -> list[tuple[str, str]]:
     """The study's terms and state, as labels and values. `offline` are the owners that cannot be reached."""
     plan = study["plan"] or {}
-    cells = "at each site" if plan.get("per_site_rules") and not is_exact(study) else "on the sum"
     rows = [
         ("id", study["id"]),
         ("purpose", study["purpose"]),
         *about_rows(study.get("about", {})),
         ("keep until", study.get("keep_until") or ""),
-        ("state", state_text(study["state"], study["reason"])),
+        ("state", state_text(study_state(study), study["reason"])),
+        ("suspended or left", ", ".join(study["blocked"])),
         ("waiting for", ", ".join(study["awaited"])),
         ("offline", ", ".join(offline)),
         ("amends", short(study["amends"] or "")),
         ("proposer", study["proposer"]),
         ("data owners", _owners(study, offline)),
+        ("your omitted columns", ", ".join(study["omitted"])),
         ("may be left out", _left_out(study)),
-        ("exclusive", "" if plan.get("exclusive", True) else "no: its owners don't veto other studies of its tables"),
+        ("exclusive", "" if plan.get("exclusive", True) else _NOT_EXCLUSIVE),
         ("analysts", ", ".join(study["analysts"])),
-        ("automatic queries", ", ".join(study["kinds"]) or "none"),
+        ("automatic queries", ", ".join(study["kinds"]) or Message.of("none")),
         ("quota", f"{study['used']:,} of {study['quota']:,} queries used"),
         ("expires", day_before(study["expires_ms"])),
-        ("disclosure", "exact: the analysts could compute individual values" if is_exact(study) else ""),
-        ("smallest cell", f"{plan['k']} rows, {cells}" if "k" in plan and plan.get("disclosure") != "private" else ""),
+        ("disclosure", _EXACT if is_exact(study) else ""),
+        ("smallest cell", _smallest_cell(study)),
         ("complete cases", _COMPLETE_CASES if plan.get("complete_cases") and not is_exact(study) else ""),
         ("small counts", SMALL_COUNTS_PRINTED if plan.get("print_small_counts") else ""),
         *(_privacy_rows(privacy) if (privacy := study.get("privacy")) else ()),
     ]
     return [(label, text) for label, text in rows if text]
+
+
+def _smallest_cell(study: Study) -> str:
+    plan = study["plan"] or {}
+    if "k" not in plan or plan.get("disclosure") == "private":
+        return ""
+    if plan.get("per_site_rules") and not is_exact(study):
+        return Message.of("{k} rows, at each site", k=plan["k"])
+    return Message.of("{k} rows, on the sum", k=plan["k"])
 
 
 def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
@@ -101,7 +122,7 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     end = (
         Message.of("run: {lepton study withdraw} {id}", id=short(study["id"]))
         if has_terminal
-        else "withdraw from the study."
+        else Message.of("withdraw from the study.")
     )
     lines = [
         Message.of(
@@ -113,11 +134,11 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     ]
     if privacy := study.get("privacy"):
         return [*lines, *_guarantee(privacy), *([WITHOUT_PRIVATE] if len(study["owners"]) > 1 else [])]
-    lines += EXACT_RISKS if is_exact(study) else RISKS
+    lines += map(word, EXACT_RISKS if is_exact(study) else RISKS)
     if (study["plan"] or {}).get("print_small_counts"):
         lines.append(SMALL_COUNTS_RISK)
     if len(study["owners"]) >= HIDDEN_SITES_MIN:
-        lines.append("Masks hide your own sums, unless a query uses `site`, or you or the other owners lack rows.")
+        lines.append(_MASKS)
     if len(study["owners"]) > 1:
         lines.append(_omission_text(study, allows_without=allows_without, has_terminal=has_terminal))
     return lines
@@ -139,7 +160,12 @@ def _privacy_rows(privacy: StudyPrivacy) -> list[tuple[str, str]]:
     return [
         (
             "disclosure",
-            f"private: ε = {privacy['epsilon']:g}, δ = {privacy['delta']:g} per {describe_unit(privacy['unit'])}",
+            Message.of(
+                "private: ε = {epsilon:g}, δ = {delta:g} per {unit}",
+                epsilon=privacy["epsilon"],
+                delta=privacy["delta"],
+                unit=describe_unit(privacy["unit"]),
+            ),
         ),
         ("spent", f"{share_text(privacy['spent'] / privacy['limit'])} (ε = {privacy['epsilon_spent']:.3g})"),
         (
@@ -151,18 +177,24 @@ def _privacy_rows(privacy: StudyPrivacy) -> list[tuple[str, str]]:
 
 def _guarantee(privacy: StudyPrivacy) -> list[str]:
     unit = privacy["unit"]
-    one = "any one row" if unit is None else f"all rows with any one value of {unit}"
-    return [
-        f"All results together are differentially private, with ε = {privacy['epsilon']:g} and "
-        f"δ = {privacy['delta']:g}: noise limits what anyone can learn about {one}. "
-        "The smaller ε is, the stronger the protection. "
-        + (
-            "A person with several rows is protected less."
-            if unit is None
-            else f"This protects persons only if {unit} identifies them in your data. In results, {WEIGHTING}."
-        ),
-        PRIVATE_LIMITS,
-    ]
+    protected = Message.of("any one row")
+    caveat = Message.of("A person with several rows is protected less.")
+    if unit is not None:
+        protected = Message.of("all rows with any one value of {unit}", unit=unit)
+        caveat = Message.of(
+            "This protects persons only if {unit} identifies them in your data. In results, {weighting}.",
+            unit=unit,
+            weighting=word(WEIGHTING),
+        )
+    guarantee = Message.of(
+        "All results together are differentially private, with ε = {epsilon:g} and δ = {delta:g}: noise limits what "
+        "anyone can learn about {protected}. The smaller ε is, the stronger the protection. {caveat}",
+        epsilon=privacy["epsilon"],
+        delta=privacy["delta"],
+        protected=protected,
+        caveat=caveat,
+    )
+    return [guarantee, PRIVATE_LIMITS]
 
 
 def is_exact(study: Study) -> bool:
@@ -199,4 +231,7 @@ def published_facts(study: Study, review: StudyReview) -> tuple[tuple[str, str],
     """What an approval records on the ledger about the data."""
     if privacy := study.get("privacy"):
         return (("persons" if privacy["unit"] else "rows", f"{review['rows']:,}"),)
-    return ("rows", f"{review['rows']:,}"), ("incomplete columns", ", ".join(review["incomplete"]) or "none")
+    return ("rows", f"{review['rows']:,}"), (
+        "incomplete columns",
+        ", ".join(review["incomplete"]) or Message.of("none"),
+    )

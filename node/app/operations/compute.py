@@ -4,7 +4,7 @@ from typing import Annotated, Final
 
 from pydantic import Field
 
-from node.app.operations.arguments import UPLOADS_MAX, Accept, Id, Number, Text, Upload
+from node.app.operations.arguments import UPLOADS_MAX, Accept, Id, Number, Text, Texts, Upload
 from node.app.operations.roles import ADMIN, ANALYST, APPROVER, EVERYONE, Rule
 from node.app.operations.row import Form, Method, Operation, Read
 
@@ -111,6 +111,7 @@ ROWS: Final = (
         has_form=True,
     ),
     Operation("tasks.review", ADMIN, "values", form=Form({**_TASK, "release": bool}, {"comment": Text})),
+    Operation("programs.allow_task", ADMIN, "ledger", form=Form({**_TASK, "digest": Id})),
     Operation(
         "resources.get",
         EVERYONE,
@@ -130,6 +131,20 @@ ROWS: Final = (
         ),
         commands=("resource offer",),
     ),
+    Operation(
+        "resources.offer_machine",
+        ADMIN,
+        "ledger",
+        form=Form(
+            {"cpu": Number},
+            {
+                "gpu": Number,
+                "orgs": Texts,
+                **dict.fromkeys(("memory", "storage", "bandwidth", "hours", "longest"), Text),
+            },
+        ),
+    ),
+    Operation("resources.withdraw", ADMIN, "ledger", form=Form()),
     Operation(
         "resources.lease",
         ADMIN,

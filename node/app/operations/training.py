@@ -205,7 +205,7 @@ ROWS: Final = (
         APPROVER,
         "ledger",
         Method("Let any job run this job's program here.", "Program", _JOB),
-        form=Form({"which": Text}),
+        form=Form({"which": Id}),
         commands=("program allow",),
     ),
     on_client("programs.new", "program new", needs_complete=True),

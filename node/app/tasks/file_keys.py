@@ -32,6 +32,12 @@ def providing_keys(folder: Folder, data_keys: DataKeys) -> Iterator[TaskKeys]:
         _daemons.pop(root, None)
 
 
+def daemon_data_keys(root: Path) -> Sequence[bytes] | None:
+    """The secrets of the member's data keys, if its daemon runs in this process."""
+    data_keys = _daemons.get(root.resolve())
+    return None if data_keys is None else data_keys()
+
+
 def read_task_keys(folder: Folder, _state: Readable) -> list[str]:
     """The daemon's answer to a command. Only the folder's owner can use its socket."""
     return [task_key(key).hex() for key in _daemons[folder.root.resolve()]()]
@@ -42,8 +48,8 @@ def task_keys(root: Path, passphrase: Callable[[], str]) -> TaskKeys:
 
     @cache
     def load() -> Sequence[bytes]:
-        if (data_keys := _daemons.get(root.resolve())) is not None:
-            return [task_key(key) for key in data_keys()]
+        if (data_keys := daemon_data_keys(root)) is not None:
+            return [task_key(key) for key in data_keys]
         with suppress(OperatorError):
             return [bytes.fromhex(key) for key in query_blocking(root, topics.TASK_KEYS)]
         return [task_key(key.secret) for key in load_data_keys(root, passphrase())]

@@ -16,11 +16,12 @@ from node.app.tasks.builtin import TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA
 from node.app.tasks.model_programs import wrapped_kind
 from node.app.tasks.submissions import Submissions
-from node.base.messages import Message
+from node.base.messages import Message, has_code, recognize
 from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.core.permits import Refusal
+from node.engine.tasks.reasons import PROGRAM_NOT_ALLOWED, TASK_REFUSALS
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts import access, sharing, tasks
 from node.ledger.contracts.agreements import Operation
@@ -102,6 +103,21 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
         )
 
     return why_not
+
+
+def awaiting_allowance(folder: Folder, state: StateReader, org: OrgId) -> Iterator[tuple[Digest, Task]]:
+    """Other members' running tasks that this member has declined because it has not allowed their programs."""
+    book = view(state, tasks.NAME)
+    for id_ in tasks.active(book):
+        task = tasks.task(book, id_)
+        runner = dict(tasks.runners(book, id_)).get(org)
+        if task is None or runner is None or task.owner == org:
+            continue
+        if not has_code(recognize(runner.declined, TASK_REFUSALS), PROGRAM_NOT_ALLOWED):
+            continue
+        # The ledger keeps the reason until this member takes an item.
+        if not may_run(Programs(folder), task.terms.program.hex(), on_data=bool(task.terms.sources)):
+            yield id_, task
 
 
 def is_forbidden(folder: Folder, task: Task) -> bool:

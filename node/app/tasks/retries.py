@@ -42,13 +42,13 @@ def rest_of(root: Path, task: Digest) -> Rest:
     store, short = TaskStore(Folder(root).tasks), task.hex()[:12]
     permit = journal_of(Folder(root)).read().last(Name.of(Kind.TASK, task))
     if permit is None:
-        raise RetryError(f"task {short} is not one of this member's; only its owner can retry it")
+        raise RetryError(Message.of("task {id} is not one of this member's; only its owner can retry it", id=short))
     if store.is_unfinished(task):
         raise RetryError(
             Message.of("task {id} has not ended; wait for it, or run {lepton task stop} {id} first", id=short)
         )
     if (end := store.end(task)) is not None and end["error"] is None:
-        raise RetryError(f"task {short} has succeeded, so there is nothing to retry")
+        raise RetryError(Message.of("task {id} has succeeded, so there is nothing to retry", id=short))
     if task not in store.retryable():
         raise _inputs_are_gone(task)
     return rest_under(store, task, decode(Propose, permit.terms))
@@ -111,6 +111,9 @@ def _only(inputs: Inputs, rest: Rest) -> Inputs:
 
 def _inputs_are_gone(task: Digest) -> RetryError:
     return RetryError(
-        f"the inputs of task {task.hex()[:12]} are gone, so run its task file again. They are kept for 7 days, "
-        "until a retry succeeds, its results are deleted, or an erasure deletes them because they have excluded persons"
+        Message.of(
+            "the inputs of task {id} are gone, so run its task file again. They are kept for 7 days, until a retry "
+            "succeeds, its results are deleted, or an erasure deletes them because they have excluded persons",
+            id=task.hex()[:12],
+        )
     )

@@ -14,6 +14,7 @@ from node.api import Member, Question
 from node.api.compute.submission_text import find_submission, submission_rows, unread_files
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
+from node.app.text.task_text import task_progress, task_states
 from node.app.text.terminal import text_column
 from node.app.text.units import counted
 from node.base.messages import Message
@@ -157,10 +158,7 @@ def list_tasks(context: typer.Context, json: Json = False) -> None:
     if json:
         print_json(tasks)
         return
-    rows = [
-        (task["id"][:12], task["name"], task["owner"], _state(task), f"{task['accepted']} of {task['items']}")
-        for task in tasks
-    ]
+    rows = [(task["id"][:12], task["name"], task["owner"], _state(task), _finished(task)) for task in tasks]
     print_table("tasks", ["task", "name", "owner", "state", "items"], rows)
     print_truncation_hint(tasks, f"{suggest('task show')} TASK")
 
@@ -179,17 +177,12 @@ def show(context: typer.Context, task: TaskId, json: Json = False) -> None:
         return
     caveat = " (run only by the data owners, so results cannot be verified)" if details["data"] else ""
     state, why = _state(details), details["why"] or details["error"]
-    finished = f"{details['accepted']} of {details['items']}"
-    runners = details["runners"]
-    if end is not None:
-        # The ledger counts neither the items that were fetched after a stop, nor those of a retry's earlier tasks.
-        finished = f"{end['items']['done'] + end['failed']} of {end['items']['all']}"
-        runners = end["runners"]
+    runners = task_progress(details)["runners"]
     rows: list[tuple[str, object]] = [
         ("id", details["id"]),
         ("owner", details["owner"]),
         ("state", f"{state} ({why})" if why else state),
-        ("items", f"{finished} finished{caveat}"),
+        ("items", f"{_finished(details)} finished{caveat}"),
         *((f"run by {runner}", counted(count, "item")) for runner, count in runners.items()),
         *((f"not using {member}", why) for member, why in details["left_out"].items()),
         *(("data", data) for data in details["data"]),
@@ -381,12 +374,14 @@ def _print_sharing(sharing: Sharing) -> None:
 
 
 def _state(task: Task) -> str:
-    """The state to display. The ledger marks a task as done once all items have run, even if some failed."""
-    if task.get("is_purged"):
-        return "purged"
-    if task.get("stopped_here"):
+    if task["stopped_here"] and not task["is_purged"]:
         return stopped_here(task["state"])
-    return "failed" if task["state"] == "done" and task["error"] else task["state"]
+    return ", ".join(task_states(task))
+
+
+def _finished(task: Task) -> str:
+    progress = task_progress(task)
+    return f"{progress['finished']} of {progress['total']}"
 
 
 async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:

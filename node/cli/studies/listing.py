@@ -3,6 +3,7 @@
 import typer
 
 from node.app.text.member_lists import some_of
+from node.app.text.study_text import is_blocked, study_state
 from node.cli.basics import Json, print_json, print_table, suggest
 from node.cli.daemon import call_daemon, print_truncation_hint, remote_status
 from node.edge.rpc import topics
@@ -37,9 +38,9 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
 
 
 def _state(study: StudySummary) -> str:
-    if study["awaited"]:
+    if study["awaited"] and not is_blocked(study):
         return f"waiting for {some_of(study['awaited'])}"
-    return "paused" if study.get("paused") else study["state"]
+    return study_state(study)
 
 
 def _privacy(study: StudySummary) -> str:

@@ -29,11 +29,23 @@ class LedgerTask(TypedDict):
     """The excluded members, with the reasons."""
 
 
+class TaskProgress(TypedDict):
+    """How many of a task's items have succeeded or failed."""
+
+    finished: int
+    total: int
+    runners: dict[str, int]
+    """How many of the finished items each member ran."""
+
+
 class Task(LedgerTask):
     """A task with its local outcome."""
 
     error: str | None
     """As in `TaskResult`. Only the task's owner knows it."""
+    collected: TaskProgress | None
+    """The counts of the result, which only the task's owner has. Unlike the ledger's, they include the items that
+    were fetched after a stop, and those of a retry's earlier tasks."""
     is_purged: bool
     """Whether this member has deleted its inputs and results. Its `error` is then unknown."""
 

@@ -63,6 +63,8 @@ class StudySummary(TypedDict):
     """The owners that have approved it."""
     awaited: list[str]
     """The owners that have not decided yet."""
+    blocked: list[str]
+    """In an open study, the data owners and analysts that are suspended or have left the network."""
     paused: bool
     """Whether this member has excluded persons from its data, and must approve the study again to resume it."""
     kinds: list[str]
@@ -144,7 +146,7 @@ class Study(StudySummary):
     comparisons: list[StudyComparison]
     """An amendment's changes. At a data owner, the last are to the newest version that it approved and kept."""
     omitted: list[str]
-    """For an amendment that awaits this member, the columns that stay omitted because it omitted them before."""
+    """The columns that this member's approval omits. For an amendment that awaits it, those that would stay omitted."""
     changes_only_data: bool
     """Whether it is a refresh that awaits this member, and has exactly the terms of its last approval."""
 

@@ -23,6 +23,7 @@ from node.web import charts, connection_failures, outcomes, remedies, sign_in
 from node.web.i18n import CATALOGUES, LANGUAGES, Translations, catalogue
 from tests.tools import inbox_items
 from tests.tools.message_templates import fields_in, templates
+from tests.unit.web.test_task_texts import REASONS
 
 pytestmark = pytest.mark.tier("ci")
 
@@ -121,7 +122,7 @@ def test_the_recognized_messages_are_those_in_the_daemons_source():
 
 def test_translations_have_the_fields_of_their_codes():
     chinese = catalogue("zh", "messages")
-    declared = [*RECOGNIZED.items(), *((one.code, one.text) for one in templates())]
+    declared = [*RECOGNIZED.items(), *REASONS.items(), *((one.code, one.text) for one in templates())]
     required = {*RECOGNIZED, *(one.code for one in templates() if one.code and one.file.startswith(TRANSLATED))}
 
     assert required <= chinese.keys() <= dict(declared).keys() | DECLARATIONS.keys()

@@ -17,6 +17,7 @@ from node.app.daemon.applicants import not_admitted
 from node.app.daemon.inbox.context import Context
 from node.app.daemon.queries.membership import read_membership
 from node.app.folder.vaults import records_of
+from node.app.tasks.policy import awaiting_allowance
 from node.app.tasks.submissions import Submissions
 from node.app.text.motions import motion_text
 from node.app.text.open_studies import needing_no_decision
@@ -171,6 +172,19 @@ def _submissions(context: Context) -> Iterator[InboxItem]:
         )
 
 
+def _task_programs(context: Context) -> Iterator[InboxItem]:
+    for id_, task in awaiting_allowance(context.folder, context.committed, context.shown.org):
+        yield InboxItem(
+            id=id_.hex(),
+            text="The task {task} of {org} runs here only if you allow its program",
+            facts={"task": task.terms.name, "org": task.owner},
+            title="A task's program waits to be allowed",
+            page=f"/tasks/{id_.hex()}",
+            command=Message.of("{lepton program show} {id}", id=id_.hex()[:12]),
+            operation="programs.allow_task",
+        )
+
+
 def _outdated(context: Context) -> Iterator[InboxItem]:
     """The derived data sets that this member can update."""
     org = context.shown.org
@@ -249,6 +263,7 @@ SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "motion": _motions,
     "applicant": _applicants,
     "task": _submissions,
+    "program": _task_programs,
     "result": _held_results,
     "opt-out": _paused_versions,
     "deletion": _deletions,

@@ -9,7 +9,7 @@ from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import Plan
-from node.app.authoring.files.plan_changes import changes
+from node.app.authoring.files.plan_changes import changes, was
 from node.app.consent.entries.approvals import family_of, has_other_terms, name_of, options_of
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.daemon.studies.table_uses import TableUse
@@ -17,6 +17,7 @@ from node.app.folder.selections import Selection
 from node.app.folder.study_choices import CODES, DROPS, StudyChoices, flag_of
 from node.app.text.keep_until import last_day
 from node.app.text.timestamps import iso
+from node.app.text.words import word
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
@@ -145,11 +146,11 @@ def _baseline(shown: Shown, study: StudyView, permitted: Sequence[StudyView]) ->
 
 def _differences(old: StudyView, new: StudyView) -> list[tuple[str, str]]:
     before, after = _terms(old), _terms(new)
-    rows = [(label, f"{text} (was: {before[label]})") for label, text in after.items() if text != before[label]]
+    rows = [(word(label), was(text, before[label])) for label, text in after.items() if text != before[label]]
     try:
         return [*rows, *changes(plan_of(old), plan_of(new))]
     except AnalyticsError:
-        return [*rows, ("plan", "cannot be compared, because one of the two is invalid")]
+        return [*rows, (word("plan"), Message.of("cannot be compared, because one of the two is invalid"))]
 
 
 def carried_choices(earlier: Sequence[Earlier], plan: Plan) -> Choices:
@@ -317,9 +318,9 @@ def _terms(study: StudyView) -> dict[str, str]:
         "purpose": terms.purpose,
         "data owners": ", ".join(terms.owners),
         "analysts": ", ".join(terms.analysts),
-        "automatic queries": ", ".join(terms.kinds) or "none",
-        "quota": f"{terms.quota:,} queries",
+        "automatic queries": ", ".join(terms.kinds) or Message.of("none"),
+        "quota": Message.of("{count:,} queries", count=terms.quota),
         "expires": iso(terms.expires_ms),
-        "keep this version until": last_day(study.about) or "no limit",
+        "keep this version until": last_day(study.about) or Message.of("no limit"),
         **{name.replace("_", " "): texts_of(study.about).get(name, "none") for name in CHARACTERS_MAX},
     }

@@ -62,6 +62,7 @@ from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices, as_options
 from node.app.text.keep_until import keep_until_notes, last_day
+from node.app.text.study_text import change_notes
 from node.base.codec import encode
 from node.base.findings.acceptance import ACCEPTED, accepting, stop_message, unaccepted
 from node.base.messages import Message
@@ -78,7 +79,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.system import head
 
-_BUDGET_STOPS_OTHERS = "\nA budget stops the data set's jobs and studies that are not private."
+_BUDGET_STOPS_OTHERS = Message.of("\nA budget stops the data set's jobs and studies that are not private.")
 
 
 class StudyApprovals:
@@ -193,7 +194,7 @@ class StudyApprovals:
 
     def _require_awaited(self, study: StudyView) -> None:
         if self._org not in study.terms.owners:
-            raise OperatorRefusal("only the study's data owners approve it; an analyst has nothing to do")
+            raise OperatorRefusal(Message.of("only the study's data owners approve it; an analyst has nothing to do"))
         if study.successor is not None and (newest := open_version(self._state, self._org, study)) is not None:
             raise OperatorRefusal(
                 Message.of(
@@ -234,9 +235,11 @@ class StudyApprovals:
             )
 
     def omitted(self, study: StudyView) -> list[str]:
-        """The columns that an amendment which awaits this member would omit, as it did before. Blocking."""
-        if study.state is StudyState.PROPOSED and study.approval_of(self._org) is None:
-            with suppress(AnalyticsError, OSError):
+        """The columns that this member's approval omits, or that an amendment would omit as before. Blocking."""
+        with suppress(AnalyticsError, OSError):
+            if study.approval_of(self._org) is not None:
+                return list(self._data.choices(study).parsed.omit)
+            if study.state is StudyState.PROPOSED:
                 return list(carried_choices(self._chooser.earlier(study), plan_of(study)).omit)
         return []
 
@@ -283,7 +286,7 @@ class StudyApprovals:
         self, study: StudyView, own: studies.Approval, chosen: Chosen, review: StudyReview
     ) -> str | None:
         if review["levels"] or not set(review["incomplete"]).issubset(own.incomplete):
-            return (
+            return Message.of(
                 "the data has levels or missing values that your approval on the ledger lacks; approve as you did then"
             )
         # A study that has resumed after an exclusion has another version and fewer rows than the ledger says.
@@ -295,7 +298,9 @@ class StudyApprovals:
         path = await self._path(study, chosen)
         sha256 = Digest(bytes.fromhex(await asyncio.to_thread(data_digest, path)))
         if chosen.expected not in (None, sha256):
-            raise OperatorRefusal(f"{chosen.name} has changed since your earlier approval; " + CHOOSE_AGAIN)
+            raise OperatorRefusal(
+                Message.of("{data} has changed since your earlier approval; ", data=chosen.name) + CHOOSE_AGAIN
+            )
         # Defaults are omitted, so that a new field leaves the encoding of other choices unchanged.
         choices = chosen.choices.model_dump_json(exclude_defaults=True).encode()
         stored = StudyChoices(sha256, choices, chosen.read_as, ())
@@ -398,11 +403,7 @@ class StudyApprovals:
     def _change_notes(self, study: StudyView) -> list[str]:
         if self.changes_only_data(study):
             return []
-        return [
-            f"changes since study {one['study'][:8]}{', which you ended' if one['ended'] else ''}: {line}"
-            for one in self.comparisons(study)
-            for line in [": ".join(change) for change in one["changes"]] or ["none"]
-        ]
+        return [note for comparison in self.comparisons(study) for note in change_notes(comparison)]
 
     def _comparison_notes(self, study: StudyView, chosen: Chosen, history: History) -> list[str]:
         """What an analyst could learn by comparing this study's results with earlier ones."""
@@ -443,7 +444,13 @@ def _numbering_notes(chosen: Chosen) -> list[str]:
     in_vault, on_ledger = chosen.selection.number, chosen.used[0].version
     if in_vault >= on_ledger:
         return []
-    return [f"version {in_vault} in your vault is version {on_ledger} on the ledger and in results"]
+    return [
+        Message.of(
+            "version {in_vault} in your vault is version {on_ledger} on the ledger and in results",
+            in_vault=in_vault,
+            on_ledger=on_ledger,
+        )
+    ]
 
 
 def _call(study: StudyView, chosen: Chosen, review: StudyReview) -> studies.Approve:

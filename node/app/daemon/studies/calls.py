@@ -20,6 +20,7 @@ from node.app.daemon.studies.documents import plan_fields, query_result, query_s
 from node.app.daemon.studies.refreshing import RefreshAgent
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.folder.first_approvals import Decision
+from node.app.text.words import word
 from node.base.codec import encode
 from node.base.messages import Message, has_code
 from node.base.ml.ports import LearnerError
@@ -35,7 +36,7 @@ from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import JobState, JobView
 from node.ledger.system import head, later_ms
 
-OTHER_RESULT: Final = (
+OTHER_RESULT: Final = Message.of(
     "the ledger shows a result that this member has not computed. If it was restored from a backup that was made "
     "during the query, ask again. Otherwise a quorum may have forged the ledger's state: compare your ledger with "
     "those of members that you trust"
@@ -124,11 +125,13 @@ class StudyCalls:
     async def _approve_query(self, study: StudyView, job: JobView) -> Outcome:
         if not is_awaited(job, self.org):
             state = query_summary(self.state, study, job, self.org)["state"]
-            raise OperatorRefusal(f"the query does not wait for this member's approval; it is {state}")
+            raise OperatorRefusal(
+                Message.of("the query does not wait for this member's approval; it is {state}", state=word(state))
+            )
         self.sign_off.require_not_proposer(job.id.hex())
         if (why := await self.agent.why_refused(study, job)) is not None:
             cause = self.data.errors.get(study.id, why) if why == DATA_UNUSABLE else why
-            raise OperatorRefusal(f"cannot approve the query: {cause}")
+            raise OperatorRefusal(Message.of("cannot approve the query: {error}", error=cause))
         title = titled("query", job.id, f"{job.name} in {study.terms.name}")
         asked = json.dumps(query_summary(self.state, study, job, self.org)["query"], ensure_ascii=False)
         terms = (("asked by", job.proposer), ("query", asked))
@@ -149,14 +152,21 @@ class StudyCalls:
     async def result(self, query: bytes) -> QueryResult:
         study, job = self._query(query.hex())
         if self.org not in (readers := sorted({job.proposer, *job.terms.participants})):
-            raise OperatorRefusal(f"only the query's analyst and data owners get its result: {', '.join(readers)}")
+            raise OperatorRefusal(
+                Message.of(
+                    "only the query's analyst and data owners get its result: {members}", members=", ".join(readers)
+                )
+            )
         if job.state is not JobState.DONE or job.model is None:
             state = query_summary(self.state, study, job, self.org)["state"]
             raise OperatorRefusal(
-                f"the query has no result: it is {state}" + (f" ({job.reason})" if job.reason else "")
+                Message.of("the query has no result: it is {state}", state=word(state))
+                + (f" ({job.reason})" if job.reason else "")
             )
         if self.purge_notes(job.id):
-            raise OperatorRefusal("this member has purged the query's study, and does not fetch its results again")
+            raise OperatorRefusal(
+                Message.of("this member has purged the query's study, and does not fetch its results again")
+            )
         try:
             if self.agent.gate.contradicts_result(job, job.model):
                 raise OperatorRefusal(OTHER_RESULT)
@@ -214,7 +224,9 @@ class StudyCalls:
             return []
         why = self.data.why_not(study) or self.data.errors.get(study.id)
         is_open = study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
-        subject = "this member" if why and has_code(why, UNSCORED) else "this member cannot answer queries:"
+        subject = Message.of("this member cannot answer queries:")
+        if why and has_code(why, UNSCORED):
+            subject = Message.of("this member")
         notes: list[str] = [Message(subject, " ", why)] if why and is_open else []
         if self.data.is_paused(study):
             return [

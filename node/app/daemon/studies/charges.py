@@ -38,9 +38,16 @@ def budget_notes(state: StateReader, study: StudyView, data: str) -> list[str]:
         return []
     delta, cost, left = float(budget.delta), max(study.privacy.limit - study.spent, 0), privacy.remaining(state, data)
     notes = [
-        f"the study can cost {data} up to ε = {epsilon_of(cost, delta):.3g} at δ = {delta:g}, which is "
-        f"{cost / budget.limit:.0%} of its budget of ε = {epsilon_of(budget.limit, delta):.3g}. Each query is charged "
-        f"when it is asked, and {left / budget.limit:.0%} of the budget remains now"
+        Message.of(
+            "the study can cost {data} up to ε = {epsilon:.3g} at δ = {delta:g}, which is {share:.0%} of its budget of "
+            "ε = {budget:.3g}. Each query is charged when it is asked, and {left:.0%} of the budget remains now",
+            data=data,
+            epsilon=epsilon_of(cost, delta),
+            delta=delta,
+            share=cost / budget.limit,
+            budget=epsilon_of(budget.limit, delta),
+            left=left / budget.limit,
+        )
     ]
     if cost >= left:
         notes.append(

@@ -185,7 +185,13 @@ class StudyChooser:
         if (change := _version_change(before, now)) is not None:
             notes.append(change)
         elif not is_named:
-            notes.append(f"reusing {chosen.name}, with which you approved study {last.version.id.hex()[:8]}")
+            notes.append(
+                Message.of(
+                    "reusing {data}, with which you approved study {study}",
+                    data=chosen.name,
+                    study=last.version.id.hex()[:8],
+                )
+            )
         if not isinstance(now, SelectedDataSet) or not chosen.used or study.approval_of(self._org) is not None:
             return notes
         with suppress(OperatorRefusal):
@@ -239,7 +245,9 @@ class StudyChooser:
         name = self._chooser.name(options.data)
         path = self._chooser.file(name)
         if path.is_dir() and not await asyncio.to_thread(is_parquet_folder, path):
-            raise OperatorRefusal(f"{options.data} is a folder without Parquet files, but a study needs one table")
+            raise OperatorRefusal(
+                Message.of("{data} is a folder without Parquet files, but a study needs one table", data=options.data)
+            )
         # Each attempt has its own salt, so the commitment on the ledger identifies its choices too.
         committed = await asyncio.to_thread(commit_data, path, name, self._entropy.bytes(SALT_BYTES))
         return Chosen(committed, (), choices, options.read_as)
@@ -267,7 +275,9 @@ class StudyChooser:
         if isinstance(chosen.selection, FileCommitment):
             chosen = replace(chosen, expected=earlier.stored.sha256)
         elif chosen.commitment != fingerprint_of(earlier.selection):
-            raise OperatorRefusal(f"{options.data_set} is not the version that you approved; " + CHOOSE_AGAIN)
+            raise OperatorRefusal(
+                Message.of("{data} is not the version that you approved; ", data=options.data_set) + CHOOSE_AGAIN
+            )
         return chosen
 
 
@@ -306,7 +316,8 @@ def _reusable(earlier: Sequence[Earlier], unrecorded: Sequence[StudyView], lost:
     if unrecorded:
         id_ = unrecorded[0].id.hex()[:8]
         raise OperatorRefusal(
-            f"cannot reuse your earlier approval of study {id_}, whose record is lost; " + CHOOSE_AGAIN
+            Message.of("cannot reuse your earlier approval of study {study}, whose record is lost; ", study=id_)
+            + CHOOSE_AGAIN
         )
     standing = [each for each in earlier if not each.is_void]
     if not standing:
@@ -314,9 +325,15 @@ def _reusable(earlier: Sequence[Earlier], unrecorded: Sequence[StudyView], lost:
     last, *before = standing
     if last.is_stopped and before and before[0].stored.sha256 != last.stored.sha256:
         ended, kept = (each.version.id.hex()[:8] for each in (last, before[0]))
-        raise OperatorRefusal(f"you ended study {ended}, which had other data than study {kept}; " + CHOOSE_AGAIN)
+        raise OperatorRefusal(
+            Message.of("you ended study {ended}, which had other data than study {kept}; ", ended=ended, kept=kept)
+            + CHOOSE_AGAIN
+        )
     if lost:
-        raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; " + CHOOSE_AGAIN)
+        raise OperatorRefusal(
+            Message.of("the amendment removes the column of your option {options}; ", options=" ".join(lost))
+            + CHOOSE_AGAIN
+        )
     return last
 
 

@@ -21,7 +21,7 @@ from node.edge.rpc.study_shapes import QueryResult, QueryState, QuerySummary, St
 from node.engine.obsolete import why_obsolete
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.audit.query_record import approved_version
-from node.ledger.contracts import privacy, sharing, studies
+from node.ledger.contracts import membership, privacy, sharing, studies
 from node.ledger.contracts.about import texts_of
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
@@ -54,6 +54,7 @@ def study_summary(state: StateReader, study: StudyView, now_ms: int) -> StudySum
         "analysts": list(terms.analysts),
         "sites": {approval.org: _site(state, approval) for approval in study.approvals},
         "awaited": [] if is_expired else list(study.waiting_for),
+        "blocked": _former_members(state, terms) if is_open and not is_expired else [],
         "paused": False,
         "kinds": list(terms.kinds),
         "quota": terms.quota,
@@ -68,6 +69,16 @@ def study_summary(state: StateReader, study: StudyView, now_ms: int) -> StudySum
         "deferred": [] if is_expired else list(study.deferred),
         "following": False,
     }
+
+
+def _former_members(state: StateReader, terms: studies.StudyTerms) -> list[str]:
+    book = view(state, membership.NAME)
+    former: list[str] = []
+    for org in dict.fromkeys((*terms.owners, *terms.analysts)):
+        status = membership.status_of(book, org)
+        if status is not None and status.state in (membership.State.SUSPENDED, membership.State.REMOVED):
+            former.append(org)
+    return former
 
 
 def _site(state: StateReader, approval: studies.Approval) -> StudySite:

@@ -67,7 +67,7 @@ class Resumptions:
     async def _run(self, study: StudyView, options: StudyOptions, sign_off: SignOff | None) -> StudyReview:
         approval = study.approval_of(self.org)
         if approval is None or not self.rows.status(Kind.STUDY, study.id).is_retired:
-            raise OperatorRefusal("the study is no longer paused")
+            raise OperatorRefusal(Message.of("the study is no longer paused"))
         before = await asyncio.to_thread(self.data.choices, study)
         earlier = await asyncio.to_thread(read_selection, self.folder, study.id, approval.data)
         name = await asyncio.to_thread(data_set_of, self.vault(), earlier, before.sha256)
@@ -76,7 +76,13 @@ class Resumptions:
         sha256 = await asyncio.to_thread(self.vault().sha256, version)
         hints = () if earlier is None else earlier.read_as
         selection = SelectedDataSet(version.data, version.number, version.root, read_as=hints)
-        notes = [f"after persons were excluded, the study uses version {version.number} of {name}"]
+        notes = [
+            Message.of(
+                "after persons were excluded, the study uses version {number} of {name}",
+                number=version.number,
+                name=name,
+            )
+        ]
         if study.privacy is not None:
             await self.rows.require_not_rewritten(selection)
         choices = replace(before, sha256=sha256)
@@ -190,7 +196,9 @@ class Resumptions:
             )
         vault.require_usable(version)
         if cell_choice(before.read_as) != cell_choice(vault.exclusions.read(name).read_as):
-            raise OperatorRefusal(f"the study reads another sheet or rows than the exclusion did; amend study {id_}")
+            raise OperatorRefusal(
+                Message.of("the study reads another sheet or rows than the exclusion did; amend study {id}", id=id_)
+            )
         if study.privacy is not None and is_rewritten(vault, version):
             return export_of(vault, version) or version
         return version

@@ -15,7 +15,7 @@ EXPOSURE = Message.finding(
     "comparing new results with earlier ones can expose the excluded persons: that they were in your data, and "
     "their values. Dropping further rows doesn't prevent it. Approving accepts that",
 )
-_UNPROTECTED = "the cohort-difference rule does not apply across versions"
+_UNPROTECTED = Message.of("the cohort-difference rule does not apply across versions")
 
 
 def versions_in_use(uses: Iterable[TableUse], data: str) -> list[SelectedDataSet]:
@@ -29,14 +29,28 @@ def versions_in_use(uses: Iterable[TableUse], data: str) -> list[SelectedDataSet
 
 def why_too_similar(other: SelectedDataSet, compared: Compared, k: int, *, is_in_use: bool) -> str | None:
     """Why the approval must stop. `is_in_use` is whether another study already has the chosen version."""
-    earlier = f"version {other.number} of {other.data}, which this or another study uses"
-    remedy = "Approve with " + Message.remedy("data_set", f"{other.data}@{other.number}")
+    earlier = Message.of(
+        "version {number} of {data}, which this or another study uses", number=other.number, data=other.data
+    )
+    remedy = Message.of("Approve with {data_set}", data_set=Message.remedy("data_set", f"{other.data}@{other.number}"))
     if compared.rows == 0:
         # Otherwise each of two versions in use would rule out the other.
-        return None if is_in_use else f"the study's rows are the same as in {earlier}, and {_UNPROTECTED}. " + remedy
-    reveals = f"from {earlier}, so the same query on both would reveal their values"
+        if is_in_use:
+            return None
+        return Message.of(
+            "the study's rows are the same as in {earlier}, and {rule}. {advice}",
+            earlier=earlier,
+            rule=_UNPROTECTED,
+            advice=remedy,
+        )
+    reveals = Message.of("from {earlier}, so the same query on both would reveal their values", earlier=earlier)
     if compared.rows < k:
-        return f"fewer than {k} rows differ {reveals}. " + remedy + ", or wait until more rows have changed"
+        return Message.of(
+            "fewer than {k} rows differ {risk}. {advice}, or wait until more rows have changed",
+            k=k,
+            risk=reveals,
+            advice=remedy,
+        )
     if columns := few_differing(compared.columns, k):
         omit = Message(" ").join(Message.remedy("omit", name) for name in columns)
         return Message.error(
@@ -69,7 +83,7 @@ def _version_warning(other: SelectedDataSet, compared: Compared, k: int) -> str:
         rows=compared.rows,
     )
     if cohorts := few_differing(compared.cohorts, k):
-        warning += f". Fewer than {k} rows differ in these cohorts: {listed(cohorts)}"
+        warning += Message.of(". Fewer than {k} rows differ in these cohorts: {cohorts}", k=k, cohorts=listed(cohorts))
     return warning
 
 
