@@ -20,11 +20,16 @@ def inline_workers() -> Iterator[None]:
     """While this is active, no worker process starts, and no thread of a pool or of SQLite."""
     with (
         patch.object(WorkerClient, "request", _statistics),
-        patch.object(LocalWorker, "_request", _training),
+        inline_training(),
         patch.object(ThreadPoolExecutor, "submit", InlineExecutor.submit),
         patch.multiple("aiosqlite.core", SimpleQueue=_SqliteQueue, Thread=Mock()),
     ):
         yield
+
+
+def inline_training():
+    """A context in which no training worker starts."""
+    return patch.object(LocalWorker, "_request", _training)
 
 
 class _SqliteQueue:
