@@ -3,7 +3,6 @@
 import asyncio
 import builtins
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
@@ -13,18 +12,17 @@ from node.api.arguments import check_reason, parse_digest
 from node.api.datasets.local_data import registered_purpose
 from node.api.errors import InvalidArgument
 from node.api.job_draft import Draft
-from node.api.oversight.comments import commenting
 from node.api.reviews.changes import changes_of
-from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
+from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.api.shapes import Job, JobChanges, JobSummary, Outputs, Status
-from node.api.training.files import fetch_shared_files
+from node.api.training.abandoning import abandon
+from node.api.training.approving import Choices, approve_job
 from node.api.training.outputs import delete_outputs, list_outputs
-from node.api.training.queue_notices import with_queue_notices
 from node.app.authoring.files.forecast_job import with_series_defaults
 from node.app.authoring.files.jobfile import JobFile, terms_from_file
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.base.findings.acceptance import ACCEPTED, accepting, require_accepted
+from node.base.findings.acceptance import ACCEPTED, require_accepted
 from node.base.read_hints import code_hints, header_hints
 from node.edge.rpc import Outcome
 from node.ledger.contracts import training
@@ -287,6 +285,20 @@ class Jobs:
         return await receive(self._session, job, start, files)
 
     @takes_accept
+    async def propose_again(self, job: str, *, without: Sequence[str] = (), accept: Sequence[str] = ()) -> Outcome:
+        """Propose this member's refused or withdrawn job again, with the same terms. It must have no program.
+
+        Args:
+            job: The job. All participants must approve the new one, also those that had approved this one.
+            without: Participants to leave out, such as the one that refused.
+            accept: Findings to go on despite, each as `CODE` or `CODE:COLUMN`. See docs/findings.md.
+        """
+        # Imported lazily: loads the training engine.
+        from node.api.training.repeated_proposals import propose_again
+
+        return await propose_again(self._session, await self.get(job), without)
+
+    @takes_accept
     async def continue_from(
         self,
         job: str,
@@ -408,41 +420,9 @@ class Jobs:
             DaemonRefused: The data doesn't match the job or has a suspected missing code, or the job is not awaiting
                 this member's approval.
         """
-        if bool(data) == bool(data_set):
-            raise InvalidArgument("specify the training data with either --data FILE or --dataset NAME")
-        if basis and not data_set:
-            raise InvalidArgument("--basis applies only to --dataset; a file needs no grant")
-        # Imported lazily: loads pyarrow.
-        from node.app.consent.datasets.data_import import needs_vault, readable_rows
-
-        session = self._session
-        id_ = await session.find("job", job)
-        grant_id = parse_digest(basis, "request") if basis else b""
-        full_name = session.full_name(data_set) if data_set else ""
-        if ask:
-            # Imported lazily: it builds the models of all queries.
-            from node.api.reviews.questions import confirm_job
-
-            details = await session.client.job(id_)
-            with accepting(accept):
-                await confirm_job(session, details, data, data_set, environment, grant_id, site_arguments)
-        await fetch_shared_files(session, id_)
-        with accepting(accept), commenting(comment), ExitStack() as stack:
-            vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
-            readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
-            rows = await run_in_thread(lambda: stack.enter_context(readable))
-            approving = session.client.approve(
-                id_,
-                rows.file,
-                data_set=full_name or rows.data_set,
-                basis=grant_id,
-                accept_range=accept_range,
-                unit=unit,
-                environment=environment,
-                site_arguments=site_arguments,
-                read_as=(*read_as, *code_hints(missing, real)),
-            )
-            return accepted(await with_queue_notices(session, id_, approving))
+        hints = (*read_as, *code_hints(missing, real))
+        choices = Choices(data, data_set, basis, accept_range, hints, unit, environment, site_arguments)
+        return await approve_job(self._session, job, choices, accept=accept, comment=comment, ask=ask)
 
     async def logs(self, job: str) -> Sequence[str]:
         """Return the lines that the job's program printed on this member, each with its time and round."""
@@ -481,9 +461,13 @@ class Jobs:
     async def stop(self, job: str) -> Outcome:
         """Stop a running job that this member proposed. Its result is the best model so far.
 
-        A tree job ends after a few more sums of all participants, or without a model if it is stopped again.
+        A tree job ends after a few more sums of all participants. Stopping it again changes nothing.
         """
         return await self._session.submit("training", "stop", training.Stop(await self._session.find("job", job)))
+
+    async def abandon(self, job: str) -> Outcome:
+        """Give up the trees of a job that is stopping, after confirmation. The job fails, and has no model."""
+        return await abandon(self._session, await self.get(job))
 
     async def leave(self, job: str, why: str = "", *, with_derived: bool = False) -> Outcome:
         """Leave a running job. This member's earlier updates remain in the model.

@@ -200,6 +200,10 @@ class ReplicaBase(ABC):
         """Whether the transaction is pending here, so that it may still get into a block."""
         return self._mempool.get(id_) is not None
 
+    def waiting(self) -> tuple[Transaction, ...]:
+        """All transactions that are pending here."""
+        return tuple(self._mempool.candidates())
+
     @property
     def kept(self) -> int:
         """How many messages the consensus has in memory; bounded, whatever peers send."""

@@ -59,7 +59,7 @@ HANDLERS: Mapping[str, Handler] = {
     "models.predict_here": scoring.predict,
 }
 """The forms that are not a method of the client. They may return a page or a redirect."""
-JOB_PROPOSALS = ("jobs.propose", "jobs.propose_draft", "jobs.continue_from", "jobs.evaluate")
+JOB_PROPOSALS = ("jobs.propose", "jobs.propose_draft", "jobs.propose_again", "jobs.continue_from", "jobs.evaluate")
 APPROVALS = ("jobs.approve", "approvals.confirm")
 """A browser is redirected to the results of these, so that Back and reload don't ask to resubmit the form. The job's
 own page cannot take their place: it lacks some notes of an approval, such as how the data was read."""
@@ -213,7 +213,8 @@ class Actions:
 
     async def _job_decided(self, request: Request, id_: str, remarks: list[str], *, is_approval: bool) -> Response:
         job = await request.app.state.member.jobs.get(id_)
-        facts = {"job": job, "is_approval": is_approval, "remarks": remarks}
+        org = (await request.app.state.member.status())["org"]
+        facts = {"job": job, "org": org, "is_approval": is_approval, "remarks": remarks}
         return self._pages.render(request, "job_decided.html", job["name"], facts)
 
     def _arguments(self, fields: list[tuple[str, str]]) -> dict[str, Any]:

@@ -154,7 +154,7 @@ def _pooled_chart(title: str, metrics: Metrics, translate: Translations) -> Char
         Series(translate("Training loss"), "quiet", "dashed" if validation else "bold", training),
         Series(translate("Held-out loss"), "ink", "bold", validation, metrics.best_round),
     ]
-    heading = translate("{measure}, all members", measure=title)
+    heading = translate("{measure}, {kind}", measure=title, kind=translate("pooled"))
     caption = f"{translate('Lower is better.')} {translate('Known to all participants.')}"
     shown = [one for one in series if one.curve]
     return Chart(heading, caption, title, shown, metrics.best_round, is_boosting=True) if shown else None
@@ -222,8 +222,9 @@ def comparison_title(key: str, translate: Translations) -> str:
         return translate("Training loss")
     if source == "pooled":
         return translate("{measure} on held-out data", measure=loss_title(name, translate))
-    text = "{measure}, this member" if source == "local" else "{measure}, all members"
-    return translate(text, measure=title_of(name, translate))
+    if source == "local":
+        return translate("{measure}, this member", measure=title_of(name, translate))
+    return translate("{measure}, {kind}", measure=title_of(name, translate), kind=translate("mean of members"))
 
 
 def comparison_chart(jobs: Sequence[tuple[Job, Metrics]], key: str, translate: Translations) -> Chart:
@@ -237,6 +238,8 @@ def comparison_chart(jobs: Sequence[tuple[Job, Metrics]], key: str, translate: T
         series.append(Series(label, f"c{at}", "bold", comparable(job, metrics)[key], metrics.best_round, segments))
     directions = {_direction(name, job, translate) for _, job, _ in having}
     caption = directions.pop() if len(directions) == 1 else ""
+    if key.startswith("published:") and not all(job.get("pooled_metrics") for _, job, _ in having):
+        caption += translate("Members publish rounded values. The mean is weighted by rows.") + " "
     if any(one.best_round in one.curve for one in series):
         caption += translate("A circle marks a job's best round.")
     axis = loss_title(name, translate) if key.startswith("pooled:") else title_of(name, translate)

@@ -19,8 +19,8 @@ class Importances:
     """The features with the highest gain."""
 
     shown: tuple[Importance, ...]
-    features: int
-    """The number of all features."""
+    others: tuple[Importance, ...]
+    """The page folds these away."""
 
 
 async def read_importances(job: Job) -> Importances | None:
@@ -37,4 +37,4 @@ async def read_importances(job: Job) -> Importances | None:
 def _importances(path: Path, digest: str) -> Importances:
     """Cached, because a page is rendered again after every block."""
     ranked = importances(read_forest(path))
-    return Importances(ranked[:IMPORTANCES_SHOWN_MAX], len(ranked))
+    return Importances(ranked[:IMPORTANCES_SHOWN_MAX], ranked[IMPORTANCES_SHOWN_MAX:])

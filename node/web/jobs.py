@@ -16,9 +16,11 @@ from node.api.shapes import Job, ModelVersion
 from node.app.consent.entries.holds import HELD_CODE
 from node.app.consent.lifecycle.environments import environment_names
 from node.app.folder.settings import Folder
+from node.app.jobs.evaluation_text import score_notes
 from node.app.jobs.protections import TOPICS, describe
+from node.app.jobs.repeating import refuser, why_not_again
 from node.app.jobs.selection import overall_score, why_stopped
-from node.app.jobs.terms import describe_terms
+from node.app.jobs.terms import count_title, describe_terms
 from node.app.text.member_lists import LISTED_MAX, activity_groups, offline_members
 from node.base.errors import ExplainedError
 from node.base.messages import has_code
@@ -26,6 +28,7 @@ from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 from node.base.sandbox.bundle import files_in, require_reviewable
 from node.edge.rpc import DaemonRefused
 from node.engine.training.missed_rounds import MISSED_CODE
+from node.engine.training.sitting_out import OFFLINE_CODE
 from node.learning.spec.job import JobSpec
 from node.learning.spec.site_arguments import describe_bounds, listed_values
 from node.web import charts, recipes
@@ -33,7 +36,7 @@ from node.web.approvals import offered_paths, stored_choices, usable_data_sets
 from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of
 from node.web.importances import read_importances
-from node.web.outcomes import absences, model_rows, own_score, result_score, without_exact_metrics
+from node.web.outcomes import Score, absences, model_rows, own_score, result_score, without_exact_metrics
 from node.web.pages import PageData
 from node.web.permissions import is_assigned
 from node.web.rounds import TIMED_ROUNDS, Metrics, read_curves, read_proposal_times, read_timings
@@ -85,6 +88,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
     review = None
     if approval and approval["is_asked"]:
         review = job_review(job, None, notes, await member.jobs.changes(job["id"]))
+    score = result_score(job, translate)
     failure = status["failing_jobs"].get(job["id"], "")
     is_held = has_code(failure, HELD_CODE)
     has_result = job["state"] not in ("preparing", "training") and job["model_path"] is not None
@@ -96,8 +100,14 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "job": job,
             "org": org,
             "ahead": ahead,
-            "score": result_score(job, translate),
-            "own_score": None if job["boosting"] else own_score(job, translate),
+            "score": score,
+            "own_score": own_score(job, translate),
+            "best_round": _best_round(job, metrics, score),
+            "count_title": count_title(job),
+            "parent": None if job["parent"] is None else await member.jobs.get(job["parent"]["job"]),
+            "why_not_again": why_not_again(job, org),
+            "refuser": refuser(job),
+            "score_notes": score_notes(job) if "evaluation" in job and job["evaluation"]["mean_scores"] else [],
             "absences": absences(job, versions, offline_members(status), translate),
             "absence_notes": [note for note in notes if has_code(note, MISSED_CODE)],
             "predicts": predicts,
@@ -137,8 +147,10 @@ async def job_detail(member: Member, request: Request) -> PageData:
             # Logs, errors and notes may quote the member's data.
             "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if can("jobs.logs") else [],
             "trouble": status["trouble"] if is_worked_on and can("jobs.logs") and not is_held else "",
+            "is_held": is_held,
             "held": failure if is_held and can("permits.accept") else "",
-            "notes": [note for note in notes if not has_code(note, MISSED_CODE)],
+            # The banners say these.
+            "notes": [note for note in notes if not has_code(note, MISSED_CODE, OFFLINE_CODE)],
         },
         is_assigned=is_own,
     )
@@ -219,6 +231,15 @@ def explanations(job: Job, metrics: Metrics, org: str, translate: Translations) 
         yield translate("The job's metric is undefined on this member's held-out rows, which may have only one class.")
     if metrics.stride > 1:
         yield translate("The charts show one round in {count}.", count=metrics.stride)
+
+
+def _best_round(job: Job, metrics: Metrics, score: Score | None) -> int | None:
+    """The round of the model that the headline describes, if a score has selected it."""
+    if job["state"] == "failed":
+        return None
+    if score is not None and score.training_round is not None:
+        return score.training_round
+    return metrics.best_round
 
 
 def _pooling_notes(job: Job, org: str, translate: Translations) -> Iterator[str]:

@@ -5,9 +5,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.api.shapes import Job, ModelVersion
-from node.app.jobs.model_scores import kind_text, shown_score, tree_score
-from node.app.jobs.progress import format_loss
-from node.base.ml.metrics import format_metric
+from node.app.jobs.headline import headline, scored_by
+from node.app.jobs.model_scores import OWN, kind_text, shown_score
 from node.edge.rpc.model_shapes import ModelScore
 from node.learning.metrics.errors import standard_error, with_error
 from node.learning.spec.job import JobSpec
@@ -25,6 +24,8 @@ class Score:
     value: str
     rows: int | None = None
     """The number of validation rows, if this member knows it."""
+    training_round: int | None = None
+    """That of the model, if the members' scores have selected it."""
 
 
 def without_exact_metrics(job: Job) -> Job:
@@ -57,30 +58,28 @@ def model_rows(versions: Sequence[ModelVersion], translate: Translations, *, is_
 
 
 def result_score(job: Job, translate: Translations) -> Score | None:
-    """The score of the best model so far, over as many members as this one knows it for."""
-    spec = JobSpec.from_json(job["recipe"])
-    boosting = job["boosting"]
-    if boosting and (loss := tree_score(boosting)) is not None:
-        return Score(score_label(loss, translate), format_loss(loss["value"]))
-    entry = next((entry for entry in job["figures"] if entry["training_round"] == job["model_round"]), None)
-    if entry is None or not job["model_round"]:
+    """The job's `headline`, as a page shows it."""
+    best = headline(job)
+    if best is None:
         return None
-    if (score := shown_score(entry, spec.selection.name)) is not None:
-        count = len((entry["pooled_scores"] or entry)["members"])
-        total = len(job["participants"])
-        label = score_label(score, translate)
-        if 0 < count < total:
-            label = translate("{measure}, {count} of {all} members", measure=label, count=count, all=total)
-        pooled = entry["pooled_scores"]
-        rows = pooled["examples"].get(spec.selection.name) if pooled else None
-        return Score(label, format_metric(score["value"]), rows)
-    return own_score(job, translate)
+    if best.score["kind"] == OWN:
+        return own_score(job, translate)
+    label = score_label(best.score, translate)
+    if best.entry is None:
+        return Score(label, best.value)
+    count, total = len(scored_by(best.entry)), len(job["participants"])
+    if 0 < count < total:
+        label = translate("{measure}, {count} of {all} members", measure=label, count=count, all=total)
+    pooled = best.entry["pooled_scores"]
+    rows = pooled["examples"].get(best.score["metric"]) if pooled else None
+    return Score(label, best.value, rows, best.entry["training_round"])
 
 
 def own_score(job: Job, translate: Translations) -> Score | None:
-    """The best model's score on this member's rows, with the standard error that `lepton job watch` prints."""
-    here = next((entry["here"] for entry in job["figures"] if entry["training_round"] == job["model_round"]), None)
-    if not job["model_round"] or not here or here["headline"] is None:
+    """The headline model's score on this member's rows, with the standard error that `lepton job show` prints."""
+    best = headline(job)
+    here = None if best is None or best.entry is None else best.entry["here"]
+    if not here or here["headline"] is None:
         return None
     spec = JobSpec.from_json(job["recipe"])
     classes = len(getattr(spec.recipe.label, "categories", ()))

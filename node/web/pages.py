@@ -25,8 +25,8 @@ from node.analytics.reports.numbers import share_text
 from node.api import Member
 from node.api.oversight.audit_wording import display_text, grant_limits
 from node.api.study.text import PRIVATE_LIMITS, RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, WITHOUT_PRIVATE
-from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.progress import format_loss, rounds_of
+from node.app.jobs.waits import is_stuck, shown_state, waits
 from node.app.text.disclosures import EXACT_RISKS
 from node.app.text.keep_until import day_before
 from node.app.text.query_text import query_text
@@ -54,7 +54,7 @@ CACHED_PAGES_MAX = 64
 YEAR_S = 365 * 24 * 3_600
 DESTRUCTIVE_VERBS = frozenset(
     {"cancel", "discard", "exclude", "leave", "purge", "refuse", "release", "remove", "revoke", "stop", "suspend"}
-    | {"withdraw"}
+    | {"abandon", "withdraw"}
 )
 """An action such as `jobs.stop` ends or deletes something, so its button doesn't look like the way forward."""
 
@@ -105,8 +105,8 @@ class Pages:
         self._templates.globals.update(study_risks=RISKS, without_forbidden=WITHOUT_FORBIDDEN)
         self._templates.globals.update(exact_risks=EXACT_RISKS, without_exact=WITHOUT_EXACT)
         self._templates.globals.update(private_limits=PRIVATE_LIMITS, without_private=WITHOUT_PRIVATE)
-        self._templates.tests.update(failing=is_failing, failing_everywhere=fails_everywhere, warning=is_warning)
         self._templates.globals.update(roles_for=roles_for, places_for=places_for)
+        self._templates.tests.update(stuck=is_stuck, warning=is_warning)
         self._templates.tests.update(destructive=_is_destructive)
         self._templates.filters.update(
             utc=_utc,
@@ -116,6 +116,8 @@ class Pages:
             metric=format_metric,
             loss=format_loss,
             rounds=rounds_of,
+            shown_state=shown_state,
+            waits=waits,
             query_text=query_text,
             study_ending=ending,
             study_state=study_state,

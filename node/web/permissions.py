@@ -75,6 +75,7 @@ PROPOSALS: Final[Mapping[str, Literal["study", "job", "task"]]] = {
     "studies.propose": "study",
     "jobs.propose": "job",
     "jobs.propose_draft": "job",
+    "jobs.propose_again": "job",
     "jobs.continue_from": "job",
 }
 

@@ -155,7 +155,8 @@ def _boosting_metrics(folder: Folder, job: training.JobView) -> Metrics:
     pooled = {rows: {at: curve[at] for at in numbers if at < len(curve)} for rows, curve in losses.items()}
     # Without early stopping, a model keeps every round, whichever is best.
     trees = JobSpec.of(job).trees
-    best = progress.best_round if trees is not None and trees.early_stopping_rounds else None
+    has_best = trees is not None and bool(trees.early_stopping_rounds) and job.state is not training.JobState.FAILED
+    best = progress.best_round if has_best else None
     return Metrics(stride, best, {}, {}, _by_name(evaluations), {}, pooled)
 
 

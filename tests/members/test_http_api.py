@@ -61,6 +61,7 @@ ANALYSIS = {
     "studies.refresh",
     *("tasks.run", "tasks.result", "tasks.download", "tasks.stop", "tasks.logs", "tasks.retry"),
     *("jobs.propose", "jobs.continue_from", "jobs.start", "jobs.stop", "jobs.withdraw"),
+    *("jobs.propose_again", "jobs.abandon"),
     *("stats.repetitions", "stats.repeat", "stats.mixed", "stats.ordinal"),
     *("stats.correlation", "models.download", "programs.get", "jobs.changes", "uploads"),
 }
@@ -72,6 +73,7 @@ DECISIONS = {
     *("member.waiting", "data.choices", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw"),
     *("stats.approve", "stats.refuse", "jobs.approve", "jobs.refuse", "jobs.leave", "jobs.stop", "jobs.withdraw"),
     *(
+        "jobs.abandon",
         "jobs.changes",
         "programs.get",
         "programs.allow",

@@ -9,7 +9,7 @@ import pytest
 
 from node.api import InvalidArgument, Member
 from node.app.daemon.tracking.tensorboard import EVENT_FILE
-from node.app.jobs.failing import fails_everywhere
+from node.app.jobs.waits import fails_everywhere
 from node.cli.jobs.status import Notices, job_state
 from node.edge.rpc import DaemonRefused
 from node.edge.vault import SourceRefused

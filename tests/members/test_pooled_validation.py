@@ -142,7 +142,7 @@ async def test_a_job_selects_like_a_plain_loop_and_only_participants_see_the_sco
     assert published["score"] == {"metric": "loss", "value": published["together"], "kind": "rounded_mean"}
     assert published["together"] == pytest.approx(losses[best], rel=0.011)
     printed = capsys.readouterr().out
-    assert f"round   {ROUNDS}: loss {losses[-1]:.3f} (weighted mean)" in printed
+    assert f"round   {ROUNDS}: loss {losses[-1]:.3f} (mean of members)" in printed
     assert "Only the job's participants have the exact scores." in printed
     assert "The job reached its last round" in page
     assert "weighted by validation examples" in page

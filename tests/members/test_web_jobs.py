@@ -104,4 +104,4 @@ async def test_an_approval_takes_only_what_is_in_the_data_folder(tmp_path):
             assert (status, "Choose a file or folder" in text) == (422, True), path
         for path in ("data/scans", "data/rows.csv"):
             # The daemon's next check, which needs no training process.
-            assert "lepton program allow" in (await approve_job(browser, {"job": loader, "data": path}))[2]
+            assert "program is not allowed" in (await approve_job(browser, {"job": loader, "data": path}))[2]

@@ -221,11 +221,11 @@ async def test_proposing_and_approving_say_what_happened_and_who_is_awaited(tmp_
         refused = (await approve_job(admin, {"job": job, "data_set": "m1/patients"}))[2]
         approved = (await approve_job(admin, {"job": job, "data_set": "m1/patients", "_either:age=999": "missing"}))[2]
 
-        assert re.search("<h1>Proposed Predict ill</h1>.*Waiting for: m1, m2</p>", proposed, re.S)
+        assert re.search("<h1>Proposed Predict ill</h1>.*approval from m1, m2. .* approve it too", proposed, re.S)
         assert re.findall(r'type="radio" name="_either:age=999" value="(\w+)"', refused) == ["missing", "real"]
         assert "--missing" not in refused
         assert "Nothing was approved yet. Lepton needs to know how to read your data." in refused
-        assert re.search(f'<h1>Approved Predict ill</h1>.*Waiting for: m2</p>.*href="/jobs/{job}"', approved, re.S)
+        assert re.search(f'<h1>Approved Predict ill</h1>.*approval from m2.</p>.*href="/jobs/{job}"', approved, re.S)
 
 
 async def test_each_page_of_an_approval_can_be_reloaded_and_the_second_approver_sees_the_job(tmp_path):

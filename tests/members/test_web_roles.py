@@ -29,7 +29,7 @@ FORMS = {
     "analyst": "studies.propose jobs.new jobs.propose_draft",
     "approver": "studies.approve studies.refuse studies.withdraw stats.approve stats.refuse jobs.approve jobs.refuse "
     "jobs.leave jobs.stop jobs.withdraw programs.allow requests.refuse requests.revoke agreements.withdraw "
-    "permits.stop permits.stop_data permits.confirm permits.accept "
+    "jobs.abandon permits.stop permits.stop_data permits.confirm permits.accept "
     "linkages.propose linkages.approve linkages.refuse linkages.stop "
     "tasks.stop tasks.approve tasks.refuse",
 }

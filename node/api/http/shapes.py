@@ -18,7 +18,8 @@ _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
     "approved rows weights training_round phase cohort awaited upgrade_helps shortfall missing failing false_sums "
     "contributors absent left_out used model model_round model_path patience start_with aggregation privacy_cost "
-    "privacy_unit about keep_until server_optimizer stopped_here pooled_metrics evaluation rotates measures"
+    "privacy_unit about keep_until server_optimizer stopped_here pooled_metrics evaluation rotates measures "
+    "lacks_quorum offline is_stopping needs_program"
 )
 _STUDY_SUMMARY = (
     "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used "
@@ -33,7 +34,7 @@ FIELDS: dict[type, str] = {
     shapes.QuerySummary: "id study analyst proposed_ms query state reason rule advice awaited sites masked round "
     "digest decision cost refunded stopped_here",
     shapes.JobSummary: _JOB_SUMMARY,
-    shapes.Job: f"{_JOB_SUMMARY} notes unused_rounds figures stopped_because recipe privacy protections",
+    shapes.Job: f"{_JOB_SUMMARY} notes unused_rounds figures parent stopped_because recipe privacy protections",
     shapes.ModelVersion: "job training_round model is_result created_ms parent metric score together pooled_scores "
     "members here contributors path",
 }

@@ -24,13 +24,16 @@ from node.app.folder.settings import Folder
 from node.app.jobs.terms import site_argument_notes
 from node.app.tasks.allowlist import Programs
 from node.app.text.budgets import NOT_CHARGED
+from node.app.text.words import word
 from node.base.messages import Message, has_code
 from node.base.types import Digest
 from node.edge.rpc import topics
 from node.edge.rpc.calls import Calls
 from node.learning.spec.job import JobSpec
 
-NO_BUDGET = "This data has no budget to charge. If it is a copy of a data set that has one, the approval will fail."
+NO_BUDGET = Message.of(
+    "This data has no budget to charge. If it is a copy of a data set that has one, the approval will fail."
+)
 
 
 async def confirm_study(session: Session, study: Study, checked: StudyReview, *, allow_without_me: bool) -> None:
@@ -116,12 +119,14 @@ async def confirm_job(
 def job_question(job: Job, data: ChosenData, charge: str, changes: JobChanges | None = None) -> Question:
     """The question for a job's approval. Raises `InvalidArgument` if the job has ended."""
     if job["state"] not in ("proposed", "preparing", "training"):
-        raise InvalidArgument(f"job {job['id'][:16]} cannot be approved, because it has ended ({job['state']})")
-    words = f"Approve job {job['id'][:16]} and train on your data?"
+        template = "job {job} cannot be approved, because it has ended ({state})"
+        raise InvalidArgument(Message.of(template, job=job["id"][:16], state=word(job["state"])))
+    words = Message.of("Approve job {job} and train on your data?", job=job["id"][:16])
     if "evaluation" in job:
-        words = f"Approve job {job['id'][:16]} and evaluate its model on your data?"
+        words = Message.of("Approve job {job} and evaluate its model on your data?", job=job["id"][:16])
     if unit := job.get("privacy_unit"):
-        words = f"This confirms that {unit!r} identifies a person, and publishes its number of values. {words}"
+        template = "This confirms that {unit!r} identifies a person, and publishes its number of values. {question}"
+        words = Message.of(template, unit=unit, question=words)
     # Only the approval itself compares the data with budgeted data sets.
     budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
     review = job_review(job, data, (budget, *job["notes"]), changes)

@@ -12,6 +12,7 @@ from node.app.authoring.files.job_proposal import JobProposal
 from node.app.jobs.changed_terms import changed
 from node.base.buffers.mapped import read_or_map
 from node.base.buffers.views import Buffer
+from node.base.messages import Message
 from node.learning.spec.forest_codec import forest_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
@@ -35,8 +36,12 @@ async def with_changes(
         return await run_in_thread(lambda: _change_built_in(proposal, changes, model, protocol))
     if protocol < CHANGES_SINCE:
         raise InvalidArgument(
-            f"changing a program's job needs protocol version {CHANGES_SINCE}, but the network has {protocol}. "
-            "Run `lepton network upgrade`"
+            Message.of(
+                "changing a program's job needs protocol version {needed}, but the network has {protocol}. "
+                "Run `lepton network upgrade`",
+                needed=CHANGES_SINCE,
+                protocol=protocol,
+            )
         )
     # Imported lazily: it loads torch.
     from node.api.training.program_changes import ProgramChange

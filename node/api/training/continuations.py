@@ -23,6 +23,7 @@ from node.app.jobs.continuation import (
     with_masks_for,
     with_optimizer_state,
 )
+from node.base.messages import Message
 from node.base.types import Digest
 from node.core.averaging.round_plan import OBSOLETE_RULE
 from node.edge.rpc import Outcome
@@ -46,7 +47,8 @@ async def propose_continuation(
     members = await session.require_members(set(orgs) - set(previous["participants"]))
     if absent := [org for org in orgs if org not in members]:
         options_to_add = " ".join(f"--without {org}" for org in absent)
-        raise InvalidArgument(f"{absent[0]} is not a member of this network; to continue, add: {options_to_add}")
+        template = "{org} is not a member of this network; to continue, add: {options}"
+        raise InvalidArgument(Message.of(template, org=absent[0], options=options_to_add))
     folder, say = Folder(session.folder), session.report
     inherited = set(orgs) - {session.settings.org, *named}
     await run_in_thread(lambda: require_approved(journal_of(folder).read(), previous["id"], inherited))

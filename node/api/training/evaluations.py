@@ -36,7 +36,7 @@ async def propose_evaluation(
     if isinstance(participants, str) or isinstance(metrics, str):
         raise InvalidArgument('participants and metrics must be lists, such as ["east"]')
     if not participants:
-        raise InvalidArgument("name at least one member that evaluates the model")
+        raise InvalidArgument(Message.of("name at least one member that evaluates the model"))
     orgs = [parse_org(org) for org in participants]
     await session.require_members(orgs)
     file, folder = await read_model(session, model), Folder(session.folder)
@@ -69,7 +69,7 @@ async def propose_evaluation(
 async def with_scores(session: Session, job: Job) -> Job:
     """A finished evaluation with its scores, which a proposer that took no part must first fetch."""
     id_ = bytes.fromhex(job["id"])
-    cause = "the participants did not answer in time"
+    cause = Message.of("the participants did not answer in time")
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(FETCH_S_MAX):

@@ -10,6 +10,7 @@ from node.app.folder.program_files import extra_files_of, shared_store, stored_s
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.base.sandbox.bundle import files_in
 from node.base.types import Digest
 from node.learning.spec.job import JobSpec
@@ -56,7 +57,10 @@ async def fetch_shared_files(session: Session, job: Digest) -> None:
     if sum(new) >= NOTABLE_DOWNLOAD_BYTES_MIN and details["proposer"] != session.settings.org_id:
         size = filesize.decimal(sum(new))
         store = shared_store(folder) / job.hex()
-        session.say(f"Downloading {counted(len(new), 'file')} ({size}) from {details['proposer']} to {store}.")
+        template = "Downloading {files} ({size}) from {proposer} to {store}."
+        session.say(
+            Message.of(template, files=counted(len(new), "file"), size=size, proposer=details["proposer"], store=store)
+        )
     for digest in missing:
         await session.client.fetch_job_file(job, bytes.fromhex(digest))
 

@@ -10,7 +10,7 @@ from node.app.consent.entries.approvals import approval_in
 from node.app.consent.lifecycle.sign_off import AwaitsSecond
 from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.consent.reporting import ConsentReport
-from node.app.daemon.decisions.gate import DecisionGate
+from node.app.daemon.decisions.gate import APPROVAL_WAIT_S, DecisionGate
 from node.app.daemon.inbox.reader import Inbox
 from node.app.daemon.jobs.approval import Approvals
 from node.app.daemon.jobs.files import JobFiles
@@ -22,6 +22,7 @@ from node.app.daemon.purge.purger import Purger
 from node.app.daemon.queries import QUERIES, read
 from node.app.daemon.queries.boosting import read_boosting
 from node.app.daemon.queries.evaluations import with_evaluation
+from node.app.daemon.queries.job_holdups import HoldupReader
 from node.app.daemon.queries.job_queue import JobQueue
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds
 from node.app.daemon.queries.privacy import read_own_budgets
@@ -29,14 +30,14 @@ from node.app.daemon.queries.versions import Versions
 from node.app.daemon.status import StatusReader
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.transfers import Transfers
-from node.app.daemon.vote_first import why_held
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
 from node.app.folder.voting import read_confirmed_ms
-from node.app.jobs.endings import describe_ending
+from node.app.jobs.endings import describe_departure, describe_ending
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.app.jobs.selection import why_stopped
+from node.app.tasks.allowlist import Programs
 from node.app.tasks.file_keys import read_task_keys
 from node.app.text.keep_until import keep_until_notes
 from node.base.clusters import queue_note
@@ -121,6 +122,7 @@ class Backend:
         self._purger = purger
         self._training = training
         self._versions = Versions(store.chain, training.results)
+        self._holdups = HoldupReader(org, store.state, Programs(folder), gate.withdrawals.has_quorum, status.offline)
         self._transfers = Transfers(org, folder, store.state, transfers, self.submit)
         self._renewal = renewal
         self._lease_loads = lease_loads
@@ -182,6 +184,7 @@ class Backend:
             **self._job_json(job, queue),
             "notes": [*self._approvals.notes(job), *absences, *self._purger.notes(job.id)],
             "figures": read_figures(training, job, self._training.results),
+            "parent": self._versions.parent_of(training, job),
             "stopped_because": "",
             "unused_rounds": read_unused_rounds(training, job, self._org),
             "recipe": JobSpec.of(job).as_json(),
@@ -277,6 +280,10 @@ class Backend:
         except DecodeError as error:
             raise OperatorRefusal(f"cannot decode the card: {error}") from error
         return await self._renewal.present(decoded, Signature(endorsement) if endorsement else None)
+
+    async def abandon_job(self, job: bytes) -> Outcome:
+        """End a tree job that is stopping without a model. Raises `OperatorRefusal`."""
+        return await self._gate.withdrawals.abandon(Digest(job), APPROVAL_WAIT_S)
 
     async def job_changes(self, job: bytes) -> JobChanges:
         """How a continued job differs from the one that this member approved. Raises `OperatorRefusal`."""
@@ -443,14 +450,14 @@ class Backend:
             "phase": current.phase.name.lower() if current is not None else None,
             "cohort": list(current.cohort) if current is not None else [],
             "awaited": list(self._training.awaited(job)),
-            "upgrade_helps": job.active and why_held(self._store.state) is not None,
+            **self._holdups.read(job),
             "shortfall": job.shortfall,
             "missing": list(job.waiting_for),
             "failing": list(self._training.failures.of(job)),
             "false_sums": [_false_sum_json(false_sum) for false_sum in job.false_sums],
             "contributors": list(current.candidates) if current is not None else [],
             "absent": list(job.absent),
-            "left_out": {left.org: left.why for left in job.left_out},
+            "left_out": {left.org: describe_departure(left.why) for left in job.left_out},
             "used": {
                 approval.org: [
                     {"data": used.data, "version": used.version, "basis": used.basis.hex() if used.basis else None}

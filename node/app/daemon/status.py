@@ -101,6 +101,10 @@ class StatusReader:
         """The other members to which this one has no connection."""
         return {peer["org"] for peer in self._peers(self._transport.health()) if not peer["connected"]}
 
+    def offline(self) -> set[str]:
+        """The unreachable members to which no connected one reports a link either."""
+        return {org for org in self.unreachable() if not self._engine.replica.linked_with(OrgId(org))}
+
     def _capability_status(self) -> shapes.CapabilityStatus:
         # Any capability may add fields, so these cannot be checked statically.
         fields = {name: value for capability in self._capabilities for name, value in capability.status().items()}

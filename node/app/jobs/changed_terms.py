@@ -19,25 +19,27 @@ from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.jobfile import FILE_TERMS, JobFile, check_document
 from node.app.authoring.files.overrides import apply_settings
 from node.app.authoring.files.protection_tables import aggregation_as_json
+from node.base.messages import Message
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.settings import CHANGES_SINCE
+from node.learning.spec.statistics import trained_batch_rows
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 _FILE: Final = Path("the continued job")
 """Stands for the file's name in messages. It is never opened."""
 _CHANGEABLE: Final = ("training", "time_limit", "model", "metric", "weight", "seed", "reproducible", "held_out")
 """The fields of `[recipe]` that a setting may name."""
-_NEW_JOB: Final = "propose a new job instead"
+_NEW_JOB: Final = Message.of("propose a new job instead")
 _FIXED: Final = {
-    "rounds": "use --rounds",
-    "participants": "use --participant and --without",
+    "rounds": Message.of("use --rounds"),
+    "participants": Message.of("use --participant and --without"),
     **dict.fromkeys(("purpose", "keep_until", "about", "members", "accept_header"), _NEW_JOB),
     **dict.fromkeys(("recipe.model.kind", "recipe.model.version"), _NEW_JOB),
     **dict.fromkeys(("recipe.model.bins_limit", "recipe.model.max_bin"), _NEW_JOB),
     **{
-        f"recipe.model.{name}": "use --script or --program"
+        f"recipe.model.{name}": Message.of("use --script or --program")
         for name in ("file", "source", "sha256", "files", "shared", "share_files", "sums", f"config.{INITIAL_ARRAYS}")
     },
 }
@@ -60,7 +62,13 @@ def changed(
     new = job.proposal(_FILE, len(proposal.terms.participants), protocol)
     after = JobSpec.parse(new.terms.recipe).recipe
     if after.family != before.family:
-        raise JobFileError(f"the job trains {before.family.name}, and cannot change to {after.family.name}")
+        raise JobFileError(
+            Message.of(
+                "the job trains {before}, and cannot change to {after}",
+                before=before.family.name,
+                after=after.family.name,
+            )
+        )
     # Reading the file has given the other fields the defaults of new jobs.
     names = [name for name in (*_CHANGEABLE, "privacy") if name not in before.inapplicable]
     recipe = before.model_copy(update={name: getattr(after, name) for name in names})
@@ -81,8 +89,9 @@ def _with_position_of(before: Recipe, recipe: Recipe) -> Recipe:
     if old.steps_per_round is None or new.steps_per_round is None:
         return recipe
     steps = before.start.steps_before(old.steps_per_round)
-    if old.batch_rows is not None and new.batch_rows is not None:
-        steps = math.ceil(steps * old.batch_rows / new.batch_rows)
+    old_rows, new_rows = trained_batch_rows(before), trained_batch_rows(recipe)
+    if old_rows is not None and new_rows is not None:
+        steps = math.ceil(steps * old_rows / new_rows)
     if steps == before.start.steps_before(new.steps_per_round):
         return recipe
     return recipe.model_copy(update={"start": before.start.model_copy(update={"steps": steps})})
@@ -91,26 +100,44 @@ def _with_position_of(before: Recipe, recipe: Recipe) -> Recipe:
 def _require_changeable(name: str, recipe: Recipe) -> None:
     for fixed, advice in _FIXED.items():
         if f"{name}.".startswith(f"{fixed}."):
-            raise JobFileError(f"--set cannot change `{name}` in a continued job; {advice}")
+            raise JobFileError(
+                Message.of("--set cannot change `{name}` in a continued job; {advice}", name=name, advice=advice)
+            )
         if fixed.startswith(f"{name}."):
-            raise JobFileError(f"--set cannot replace all of `{name}` in a continued job; name one of its fields")
+            raise JobFileError(
+                Message.of("--set cannot replace all of `{name}` in a continued job; name one of its fields", name=name)
+            )
     table, _, rest = name.partition(".")
     field = rest.partition(".")[0]
     if table != "recipe" or field not in Recipe.model_fields:
         return
     if field == "privacy":
-        raise JobFileError(f"`{name}` belongs in the top-level [privacy] table")
+        raise JobFileError(Message.of("`{name}` belongs in the top-level [privacy] table", name=name))
     if field == "held_out" and not recipe.family.owns_loop:
-        raise JobFileError(f"--set cannot change `{name}`, because the model was trained on that split; {_NEW_JOB}")
+        raise JobFileError(
+            Message.of(
+                "--set cannot change `{name}`, because the model was trained on that split; {advice}",
+                name=name,
+                advice=_NEW_JOB,
+            )
+        )
     if field not in _CHANGEABLE:
-        raise JobFileError(f"--set cannot change `{name}`, because the model was trained with it; {_NEW_JOB}")
+        raise JobFileError(
+            Message.of(
+                "--set cannot change `{name}`, because the model was trained with it; {advice}",
+                name=name,
+                advice=_NEW_JOB,
+            )
+        )
 
 
 def _as_json(settings: Mapping[str, Any]) -> dict[str, Any]:
     try:
         copy: dict[str, Any] = json.loads(json.dumps(dict(settings), allow_nan=False))
     except (TypeError, ValueError, RecursionError) as error:
-        raise JobFileError(f"a setting has a value that a job file cannot have: {error}") from error
+        raise JobFileError(
+            Message.of("a setting has a value that a job file cannot have: {error}", error=error)
+        ) from error
     return copy
 
 

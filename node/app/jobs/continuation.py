@@ -57,7 +57,9 @@ def continued(
     The other participants fetch the model from this member. Raises `ContinuationError`, `LearnerError`, `OSError`.
     """
     if rounds is not None and not 1 <= rounds <= ROUNDS_MAX:
-        raise ContinuationError(f"rounds must be from 1 to {ROUNDS_MAX:,}, not {rounds}")
+        raise ContinuationError(
+            Message.of("rounds must be from 1 to {limit:,}, not {rounds}", limit=ROUNDS_MAX, rounds=rounds)
+        )
     file = _verified_model(job)
     recipe = JobSpec.from_json(job["recipe"]).recipe
     version = recipe.next_version
@@ -151,13 +153,13 @@ def with_masks_for(proposal: JobProposal, count_before: int, warn: Callable[[str
         # Each participant adds rounding noise.
         aggregation = replace(aggregation, bits=max(aggregation.bits, narrow_bits(count)))
         return replace(proposal, options=replace(options, aggregation=aggregation))
-    if not aggregation.secure or terms.minimum <= count:
+    if terms.minimum <= count:
         return proposal
-    if count < SECURE_MINIMUM:
+    if aggregation.secure and count < SECURE_MINIMUM:
         max_update = 0 if options.privacy_cost is None else aggregation.max_update_billionths
         aggregation = replace(aggregation, secure=False, bits=32, max_update_billionths=max_update)
         options = replace(options, aggregation=aggregation, pooled_metrics=())
-        warn(_too_few_for_masks("updates"))
+        warn(too_few_for_masks("updates"))
     return JobProposal(replace(terms, minimum=default_minimum(aggregation, count)), options)
 
 
@@ -187,10 +189,13 @@ def stage_program(job: Mapping[str, Any], folder: Folder, warn: Callable[[str], 
 def _verified_model(job: Mapping[str, Any]) -> Buffer:
     """The file of the job's result."""
     if job["model"] is None:
-        raise ContinuationError("the job has no model yet")
+        raise ContinuationError(Message.of("the job has no model yet"))
     if job["model_path"] is None:
         raise ContinuationError(
-            f"this member does not have the job's model; to fetch it, run: lepton model restore {job['id'][:16]}"
+            Message.of(
+                "this member does not have the job's model; to fetch it, run: lepton model restore {job}",
+                job=job["id"][:16],
+            )
         )
     require_intact(Path(job["model_path"]), job["model"], job["id"][:16])
     require_job_model(job, Path(job["model_path"]))
@@ -205,10 +210,14 @@ def _with_more_trees(
     assert isinstance(recipe.model, Trees)
     assert forest is not None, "the file has the job's recipe"
     if (rounds or 0) > ESTIMATORS_MAX:
-        raise ContinuationError(f"rounds must be from 1 to {ESTIMATORS_MAX:,} for trees, not {rounds}")
+        raise ContinuationError(
+            Message.of(
+                "rounds must be from 1 to {limit:,} for trees, not {rounds}", limit=ESTIMATORS_MAX, rounds=rounds
+            )
+        )
     count = len(terms.participants)
     if count < SECURE_MINIMUM <= terms.minimum:
-        warn(_too_few_for_masks("histograms"))
+        warn(too_few_for_masks("histograms"))
     model = recipe.model.model_copy(update={"n_estimators": rounds or recipe.model.n_estimators})
     recipe = recipe.model_copy(update={"model": model})
     try:
@@ -218,7 +227,8 @@ def _with_more_trees(
     return replace(terms, rounds=sums, minimum=count, recipe=canonical_json(recipe.model_dump()))
 
 
-def _too_few_for_masks(sent: str) -> str:
+def too_few_for_masks(sent: str) -> str:
+    """The finding for a job that loses its masks with its participants. `sent` names what they send."""
     template = "The new job's {sent} are not masked, because that needs {count} participants."
     return Message.finding("masks-ruled-out", template, sent=sent, count=SECURE_MINIMUM)
 
@@ -231,7 +241,13 @@ def participants_after(
     Those who `left` that job have no right to its final model, so they take part only if they are added again.
     """
     if unknown := sorted(set(removed) - set(previous)):
-        raise ContinuationError(f"cannot leave out {unknown[0]}: the job's participants are {', '.join(previous)}")
+        raise ContinuationError(
+            Message.of(
+                "cannot leave out {org}: the job's participants are {members}",
+                org=unknown[0],
+                members=", ".join(previous),
+            )
+        )
     if both := sorted(set(added) & set(removed)):
         raise ContinuationError(f"{both[0]} cannot be both added and left out")
     remaining = set(previous) - set(left)
@@ -239,8 +255,14 @@ def participants_after(
         without = " ".join(f"--without {org}" for org in undecided)
         again = " ".join(f"--participant {org}" for org in undecided)
         raise ContinuationError(
-            f"continuing would send the model to members that are no longer in the job: {', '.join(undecided)}. "
-            f"To leave them out, add: {without}. To send them the model, an admin can add: {again}"
+            Message.error(
+                "continuation-to-departed",
+                "continuing would send the model to members that are no longer in the job: {members}. "
+                "To leave them out, add: {without}. To send them the model, an admin can add: {again}",
+                members=", ".join(undecided),
+                without=without,
+                again=again,
+            )
         )
     # In `job propose`, the option lists all participants, so omitting some here probably means to remove them.
     if set(added) & remaining and (omitted := sorted(remaining - {*added, *removed})):
@@ -249,7 +271,7 @@ def participants_after(
             f"to remove one, use: --without {omitted[0]}"
         )
     if not (participants := sorted({*previous, *added} - set(removed))):
-        raise ContinuationError("the job needs at least one participant")
+        raise ContinuationError(Message.of("the job needs at least one participant"))
     return participants
 
 
@@ -257,16 +279,23 @@ def require_approved(journal: Journal, job: str, inherited: Collection[str]) -> 
     """Raise `ContinuationError` unless the job's permit names these members, and the stored model is the job's."""
     if has_foreign_files(journal, Digest(bytes.fromhex(job))):
         raise ContinuationError(
-            f"the models under the id {job[:16]} belong to another job, so a quorum may have forged the ledger's "
-            "state. Compare your ledger with those of members that you trust"
+            Message.of(
+                "the models under the id {job} belong to another job, so a quorum may have forged the ledger's "
+                "state. Compare your ledger with those of members that you trust",
+                job=job[:16],
+            )
         )
     permit = journal.last(Name.of(Kind.JOB, job))
     approved = () if permit is None else permit.orgs
     if unapproved := sorted(set(inherited).difference(approved)):
         raise ContinuationError(
-            f"continuing would send the model to members that this member has no record of approving for the job: "
-            f"{', '.join(unapproved)}. Leave them out with --without. To send them the model, an admin can name "
-            "every participant with --participant"
+            Message.error(
+                "continuation-to-unapproved",
+                "continuing would send the model to members that this member has no record of approving for the job: "
+                "{members}. Leave them out with --without. To send them the model, an admin can name "
+                "every participant with --participant",
+                members=", ".join(unapproved),
+            )
         )
 
 
@@ -295,8 +324,11 @@ def _for_protocol(start: Start, protocol: int, warn: Callable[[str], None], *, r
         return start
     if not resume_schedule:
         warn(
-            f"The network has protocol version {protocol}, so the job's rounds are numbered on, and its "
-            "schedule resumes. To start it again, run `lepton network upgrade` and continue the job again."
+            Message.of(
+                "The network has protocol version {protocol}, so the job's rounds are numbered on, and its "
+                "schedule resumes. To start it again, run `lepton network upgrade` and continue the job again.",
+                protocol=protocol,
+            )
         )
     return start.model_copy(update={"schedule_rounds": None})
 

@@ -5,7 +5,7 @@ from typing import Final
 from node.base.messages import Message, recognize
 from node.core.averaging.round_plan import UNABLE_REASON
 from node.learning.spec.job import JobSpec
-from node.ledger.messages.endings import JOB_ENDINGS
+from node.ledger.messages.endings import JOB_DEPARTURES, JOB_ENDINGS, UNEXPLAINED_LEAVE
 
 _UNPREPARED: Final = JOB_ENDINGS["job-data-unprepared"].format(reason=UNABLE_REASON)
 
@@ -17,4 +17,9 @@ def describe_ending(reason: str, recipe: bytes) -> str:
             "job-program-unprepared",
             "the program failed before round 1: see the job's notes and the members' logs",
         )
-    return recognize(reason, JOB_ENDINGS)
+    return recognize(reason, JOB_ENDINGS | UNEXPLAINED_LEAVE)
+
+
+def describe_departure(reason: str) -> str:
+    """Why a participant was left out. The text is the ledger's."""
+    return recognize(reason, JOB_DEPARTURES)

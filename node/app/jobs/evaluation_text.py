@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from node.base.messages import Message
 from node.base.ml.metrics import REPORTED_ROWS_MIN
 from node.learning.spec.job import JobSpec
 
@@ -26,6 +27,10 @@ WAITS: Final = "Not tolerated. The evaluation waits while a participant is offli
 RISK: Final = "Scores are exact, so a model that was built for the purpose can reveal information about a person."
 RISK_PROGRAM: Final = "A dishonest program could hide a few values from your rows in its scores."
 RISK_RATIO: Final = "A pooled score such as Dice or F1 does not hide your own if you have all the positive cases."
+MEANS: Final = "Each is the mean of the members' scores, weighted by their examples, and not that of pooled rows."
+RATIOS: Final = "A metric that `evaluate` returns as (numerator, denominator) is that of the pooled rows, though."
+UNDEFINED: Final = "An undefined metric needs both classes, or is not among those that the model's code returns."
+IMPRECISE: Final = "A score that rests on fewer than {minimum} examples is imprecise."
 
 
 def text_values(job: Mapping[str, Any]) -> dict[str, object]:
@@ -56,3 +61,19 @@ def visibility(job: Mapping[str, Any]) -> str:
 def caveats(job: Mapping[str, Any]) -> list[str]:
     """What can make the scores misleading."""
     return [TRAINED_HERE] if job["evaluation"]["trainers"] else []
+
+
+def score_notes(job: Mapping[str, Any]) -> list[str]:
+    """What to know about the scores of an evaluation that has them."""
+    scores = job["evaluation"]["mean_scores"].values()
+    settings = JobSpec.from_json(job["recipe"]).evaluation
+    sentences = []
+    if len(job["participants"]) > 1:
+        sentences.append(MEANS)
+        if settings is not None and settings.sums_ratios:
+            sentences.append(RATIOS)
+    if any(score["mean"] is None for score in scores):
+        sentences.append(UNDEFINED)
+    if any(0 < score["examples"] < REPORTED_ROWS_MIN for score in scores):
+        sentences.append(IMPRECISE)
+    return [Message.of(sentence, **text_values(job)) for sentence in (*sentences, *caveats(job))]

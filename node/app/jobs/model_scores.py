@@ -12,6 +12,8 @@ from node.learning.spec.job import JobSpec
 POOLED: Final = "pooled"
 MEAN: Final = "mean"
 ROUNDED_MEAN: Final = "rounded_mean"
+OWN: Final = "own"
+"""The kind of a headline for which no member has shared a score."""
 _MEANS_OVER_ROWS: Final = ("accuracy", "log_loss", "mean_error")
 """Weighted by rows, the mean of these built-in metrics is their value on the pooled rows."""
 
@@ -40,8 +42,14 @@ def tree_score(boosting: Boosting) -> ModelScore | None:
 
 def shown_score(entry: Mapping[str, Any], metric: str) -> ModelScore | None:
     """The `score` of a model's JSON. A user from whom that is withheld still gets the ledger's."""
-    score: ModelScore | None = entry["score"]
-    return score or _rounded(metric, entry["together"])
+    score: ModelScore | None = entry.get("score")
+    if score is not None:
+        return score
+    # An older server sends the exact means, but no `score`.
+    means = (entry.get("pooled_scores") or {}).get("means", {})
+    if metric in means:
+        return {"metric": metric, "value": means[metric], "kind": MEAN}
+    return _rounded(metric, entry["together"])
 
 
 def kind_text(score: ModelScore, translate: Translate = str.format) -> str:
@@ -50,6 +58,8 @@ def kind_text(score: ModelScore, translate: Translate = str.format) -> str:
         return translate("pooled")
     if score["kind"] == MEAN:
         return translate("mean of members")
+    if score["kind"] == OWN:
+        return translate("your data only")
     return translate("rounded mean of members")
 
 

@@ -45,4 +45,4 @@ def _proposed(job: JobView) -> tuple[OrgId, ...]:
 
 
 def _partition(job: JobView, org: OrgId) -> str:
-    return f"partition-id {_proposed(job).index(org)} of {len(_proposed(job))}"
+    return Message.of("partition-id {number} of {count}", number=_proposed(job).index(org), count=len(_proposed(job)))

@@ -10,6 +10,7 @@ from node.base.ml.ports import LearnerError
 from node.edge.rpc import shapes
 from node.learning.spec.history_text import series_settings
 from node.learning.spec.job import JobSpec
+from node.learning.spec.privacy import count_heading
 from node.learning.spec.site_arguments import describe_declared
 from node.learning.spec.time_limit import TimeLimit
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX, stated_shares, weight_error
@@ -32,7 +33,7 @@ def applicable_terms(job: Mapping[str, Any]) -> dict[str, Any]:
     return terms
 
 
-def describe_terms(job: Mapping[str, Any], translate: Translate = str.format) -> Iterator[tuple[str, str]]:
+def describe_terms(job: Mapping[str, Any], translate: Translate = Message.of) -> Iterator[tuple[str, str]]:
     """The topic and text of each term that says how a job's rounds run."""
     if evaluation := job.get("evaluation"):
         yield translate("Evaluated model"), f"SHA-256 {evaluation['model']}"
@@ -41,9 +42,9 @@ def describe_terms(job: Mapping[str, Any], translate: Translate = str.format) ->
         yield translate("Metrics"), ", ".join(evaluation["metrics"])
         return
     terms, is_boosted = applicable_terms(job), bool(job.get("boosting"))
-    yield translate("Aggregation"), ", ".join(_aggregation(terms["aggregation"], translate))
+    yield translate("Aggregation"), Message(", ").join(_aggregation(terms["aggregation"], translate))
     if optimizer := terms["server_optimizer"]:
-        yield translate("Server optimizer"), ", ".join(_optimizer(optimizer, translate))
+        yield translate("Server optimizer"), Message(", ").join(_optimizer(optimizer, translate))
     if terms["patience"]:
         yield translate("Early stopping"), _early_stopping(terms["patience"], translate, is_boosted=is_boosted)
     if terms["pooled_metrics"]:
@@ -74,7 +75,7 @@ def _time_limit(limit: TimeLimit, minimum: int, translate: Translate) -> str:
     )
 
 
-def describe_weights(job: Mapping[str, Any], translate: Translate = str.format) -> str:
+def describe_weights(job: Mapping[str, Any], translate: Translate = Message.of) -> str:
     """How the participants' updates are weighted, and once all have approved, each one's share."""
     orgs, rows, cap = job["participants"], job.get("rows", {}), job["weight_cap"]
     if job.get("boosting"):
@@ -91,10 +92,10 @@ def describe_weights(job: Mapping[str, Any], translate: Translate = str.format) 
     shares = {org: weights[org] / sum(weights[one] for one in orgs) for org in orgs}
     by_rows = {org: rows[org] / sum(rows[one] for one in orgs) for org in orgs}
     if len(orgs) > LISTED_MAX:
-        text = f"{rule}: {_span(shares.values(), translate)}"
+        text: str = Message(rule, ": ", _span(shares.values(), translate))
         listed = _span(by_rows.values(), translate)
     else:
-        text = f"{rule}: {', '.join(f'{org} {share:.0%}' for org, share in shares.items())}"
+        text = Message(rule, ": ", ", ".join(f"{org} {share:.0%}" for org, share in shares.items()))
         listed = ", ".join(f"{share:.0%}" for share in by_rows.values())
     if any(abs(shares[org] - by_rows[org]) >= 0.01 for org in orgs) or len(orgs) > LISTED_MAX:
         text = translate("{weights} (shares of the rows: {shares})", weights=text, shares=listed)
@@ -132,15 +133,20 @@ def constraint_rows(spec: JobSpec) -> list[tuple[str, str]]:
         recipe = spec.recipe
     except LearnerError:
         return []
-    predicted = f"the predicted {recipe.label_name}"
+    predicted = Message.of("the predicted {label}", label=recipe.label_name)
     if recipe.is_classification:
-        predicted = f"the probability that {recipe.label_name} is {(recipe.classes or ('1',))[-1]}"
+        value = (recipe.classes or ("1",))[-1]
+        predicted = Message.of("the probability that {label} is {value}", label=recipe.label_name, value=value)
+    templates = {
+        1: "{predicted} never falls with higher {columns}",
+        -1: "{predicted} never rises with higher {columns}",
+    }
     lines = [
-        f"{predicted} never {verb} with higher {', '.join(names)}"
-        for direction, verb in ((1, "falls"), (-1, "rises"))
+        Message.of(template, predicted=predicted, columns=", ".join(names))
+        for direction, template in templates.items()
         if (names := [name for name, own in recipe.constraints.items() if own == direction])
     ]
-    return [("monotone constraints", "\n".join(lines))] if lines else []
+    return [("monotone constraints", Message("\n").join(lines))] if lines else []
 
 
 def site_argument_rows(spec: JobSpec) -> list[tuple[str, str]]:
@@ -153,6 +159,14 @@ def site_argument_notes(choices: Sequence[str]) -> list[str]:
     if not choices:
         return []
     return [Message.of("At your site, the script runs with {arguments}.", arguments=" ".join(choices))]
+
+
+def count_title(job: Mapping[str, Any]) -> str:
+    """What the numbers in a job's `rows` count, such as `training rows`."""
+    if "evaluation" in job:
+        return "scored examples"
+    spec = JobSpec.from_json(job["recipe"])
+    return count_heading(job.get("privacy_unit"), is_private=spec.claims_privacy, holds_out=spec.holds_out)
 
 
 def sharing_members(job: Mapping[str, Any]) -> list[str]:

@@ -82,6 +82,14 @@ ROWS: Final = (
         form=Form({"draft": Text, "label": Text}, _DRAFT),
     ),
     Operation(
+        "jobs.propose_again",
+        Rule(assigned="job"),
+        "ledger",
+        Method("Propose a refused or withdrawn job again.", "Outcome", _JOB, {"without": Texts, **_ACCEPT}),
+        has_form=True,
+        commands=("job propose-again",),
+    ),
+    Operation(
         "jobs.continue_from",
         Rule(assigned="job"),
         "results",
@@ -175,6 +183,14 @@ ROWS: Final = (
         Method("Stop a job. Its result is the best model so far.", "Outcome", _JOB),
         has_form=True,
         commands=("job stop",),
+    ),
+    Operation(
+        "jobs.abandon",
+        Rule(("approver",), assigned="job"),
+        "ledger",
+        Method("Give up the trees of a job that is stopping. It then has no model.", "Outcome", _JOB),
+        has_form=True,
+        commands=("job abandon",),
     ),
     Operation(
         "jobs.leave",

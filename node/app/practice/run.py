@@ -8,11 +8,11 @@ from pathlib import Path
 from node.app.authoring.files.jobfile import read_proposal
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.settings import Folder
-from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.masks import UNMASKED
 from node.app.jobs.proposal import ready_to_propose
 from node.app.jobs.protections import TOPICS
 from node.app.jobs.terms import describe_weights
+from node.app.jobs.waits import fails_everywhere, is_failing
 from node.app.practice.plan import Share
 from node.app.practice.processes import LOG, ClusterError, ProcessCluster
 from node.app.practice.screen import Screen, counted, short_path

@@ -2,6 +2,7 @@
 
 import math
 
+from node.base.messages import Message
 from node.base.ml.accounting import cost_of, epsilon_of
 
 DELTA_MIN, DELTA_MAX = 1e-30, 0.01
@@ -21,4 +22,6 @@ def largest_epsilon(remaining: int, delta: float) -> float:
 
 def further_jobs(epsilon: float) -> str:
     """Say what a result of `largest_epsilon` allows, as a clause."""
-    return f"a further job can have up to ε = {epsilon:g}" if epsilon else "nothing is left for further jobs"
+    if not epsilon:
+        return Message.of("nothing is left for further jobs")
+    return Message.of("a further job can have up to ε = {epsilon:g}", epsilon=epsilon)

@@ -4,6 +4,8 @@ from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping
 from typing import Any, Final
 
+from node.base.messages import Message
+
 LISTED_MAX: Final = 8
 """Longer lists of members are summarized."""
 
@@ -16,7 +18,7 @@ def some_of(names: Iterable[str], first: Container[str] = (), template: str = "{
     ordered.sort(key=lambda name: name not in first)
     # "and 1 more" would be as long as the name.
     shown = ordered[: LISTED_MAX - 1]
-    return template.format(names=", ".join(shown), count=len(ordered) - len(shown))
+    return Message.of(template, names=", ".join(shown), count=len(ordered) - len(shown))
 
 
 def offline_members(status: Mapping[str, Any]) -> set[str]:

@@ -7,6 +7,7 @@ from rich.table import Table
 
 from node.app.admin.daemon_status import DaemonInfo, PeerInfo, daemon_info
 from node.app.jobs.progress import pooled_losses
+from node.app.jobs.waits import NOT_AN_OUTAGE
 from node.app.text.presence import presence_of
 from node.app.text.units import counted
 from node.base.messages import Message, is_detail
@@ -14,7 +15,6 @@ from node.cli.basics import Json, console, print_json, progress_lines, sanitize,
 from node.cli.daemon import call_daemon, remote_status
 from node.cli.findings import finding_rows
 from node.cli.inbox import inbox_rows
-from node.cli.jobs.status import NOT_AN_OUTAGE
 from node.cli.status_summary import LAG_BLOCKS_MAX, Row, print_status
 from node.cli.verbose import is_verbose
 from node.edge.rpc import OperatorClient

@@ -8,6 +8,7 @@ import typer
 
 from node.api import Member, NotAccepted, Outcome
 from node.app.authoring.files.jobfile import DEADLINE_MS
+from node.app.jobs.waits import missing_approvals, stopping
 from node.cli.basics import Accept, CommandError, Json, MemberFolder, WithDerived, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt
@@ -15,7 +16,7 @@ from node.cli.jobs import continue_options
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
 from node.cli.jobs.group import JobId
 from node.cli.jobs.protections import print_averaging, print_protections, protections_line, suggest_job_data
-from node.cli.jobs.status import missing_approvals, start_advice
+from node.cli.jobs.status import start_advice, with_advice
 from node.cli.ordering import result_first
 from node.cli.verbose import is_verbose
 from node.edge.rpc import OperatorError
@@ -105,6 +106,30 @@ def propose(
             accept=accept or (),
         ),
         yes=yes,
+        json=json,
+        done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),
+        gives_id=True,
+    )
+
+
+def propose_again(
+    context: typer.Context,
+    job: JobId,
+    without: Annotated[
+        list[str] | None, typer.Option(help="A participant to leave out, such as one that refused. May be repeated.")
+    ] = None,
+    accept: Accept = None,
+    json: Json = False,
+) -> None:
+    """Propose your refused or withdrawn job again, with the same terms.
+
+    All participants must approve the new job. For other terms, or a job with a program, propose its job file instead.
+
+    Example: lepton job propose-again 3f9a --without east
+    """
+    publish(
+        context.obj,
+        lambda member: member.jobs.propose_again(job, without=without or (), accept=accept or ()),
         json=json,
         done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),
         gives_id=True,
@@ -308,16 +333,16 @@ def start(context: typer.Context, job: JobId, json: Json = False) -> None:
 def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
     """Stop a running job that you proposed.
 
-    The best model so far becomes the final model. Trees need a few more sums of all participants for that. If one is
-    offline, a second `stop` ends the job without a model. So stopping trees needs the ledger; to stop the use of your
-    data at once, run `lepton job leave`.
+    The best model so far becomes the final model. Trees need a few more sums of all participants for that, so the job
+    waits for any that is offline, and stopping it again changes nothing. To give up the trees, run
+    `lepton job abandon`. Stopping trees needs the ledger; to stop the use of your data at once, run `lepton job leave`.
 
     Example: lepton job stop 3f9a
     """
-    is_pending = False
+    pending = ""
 
     async def stop_job(member: Member) -> Outcome:
-        nonlocal is_pending
+        nonlocal pending
         try:
             outcome = await member.jobs.stop(job)
         except NotAccepted as error:
@@ -333,18 +358,33 @@ def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
                     f"too few participants remain. To leave, run: {suggest('job leave')} {job[:16]}"
                 ) from error
             raise
-        is_pending = outcome.final and (await member.jobs.get(job))["state"] == "training"
+        if outcome.final:
+            details = await member.jobs.get(job)
+            pending = with_advice(details, stopping(details))
         return outcome
 
     def done(_: Outcome) -> str:
-        if is_pending:
-            return (
-                f"Job {job[:16]} stops after its next sum. To wait for its model, run: {suggest('job watch')} "
-                f"{job[:16]}"
-            )
+        if pending:
+            return f"{pending}\nTo wait for its model, run: {suggest('job watch')} {job[:16]}"
         return f"Stopped job {job[:16]}. To see its result, run: {suggest('job show')} {job[:16]}"
 
     publish(context.obj, stop_job, json=json, done=done)
+
+
+def abandon(
+    context: typer.Context,
+    job: JobId,
+    yes: Annotated[bool, typer.Option("--yes", help="Give up the trees without asking for confirmation.")] = False,
+    json: Json = False,
+) -> None:
+    """Give up the trees of a job that you have stopped, if a participant will not come back.
+
+    The job fails for all members, and has no model. This cannot be undone.
+
+    Example: lepton job abandon 3f9a
+    """
+    done = f"Gave up job {job[:16]}. It has no model."
+    publish(context.obj, lambda member: member.jobs.abandon(job), yes=yes, json=json, done=done)
 
 
 def leave(

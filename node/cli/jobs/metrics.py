@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from node.app.jobs.headline import score_of
+from node.app.jobs.model_scores import OWN, kind_text
 from node.app.jobs.progress import pooled_losses, round_count
 from node.app.jobs.selection import overall_score
 from node.base.messages import Message
@@ -39,11 +41,8 @@ def rounding_note(job: Mapping[str, Any]) -> str:
 
 def metric_value(job: Mapping[str, Any], entry: Mapping[str, Any]) -> float | None:
     """A round's metric over all members, or this member's own if there is no overall value."""
-    overall = overall_score(job, entry)
-    if overall is not None or entry["here"] is None:
-        return overall
-    own: float | None = entry["here"]["headline"]
-    return own
+    score = score_of(job, entry)
+    return None if score is None else score["value"]
 
 
 def curve(values: Sequence[float | None]) -> str:
@@ -72,14 +71,11 @@ def round_line(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
 
 
 def score_text(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
-    """A round's metric and whose rows it covers, such as `AUC 0.865 (weighted mean)`."""
-    overall = overall_score(job, entry)
-    if overall is None:
+    """A round's metric and whose rows it covers, such as `AUC 0.865 (mean of members)`."""
+    score = score_of(job, entry)
+    if score is None or score["kind"] == OWN:
         return f"{metric_name(job)} {own_score(job, entry['here']) or 'undefined'} (your data only)"
-    scope = "weighted mean" if entry.get("pooled_scores") else "mean of rounded scores"
-    if job.get("pooled_metrics") and not entry["pooled_scores"]:
-        scope = "weighted mean, rounded"
-    return f"{metric_name(job)} {format_metric(overall)} ({scope})"
+    return f"{metric_name(job)} {format_metric(score['value'])} ({kind_text(score)})"
 
 
 def own_score(job: Mapping[str, Any], here: Mapping[str, Any] | None, metric: str = "") -> str:

@@ -32,11 +32,6 @@ def print_pooled(job: Mapping[str, Any]) -> None:
     print_text("\n".join(lines))
 
 
-def scored_by(entry: Mapping[str, Any]) -> set[str]:
-    """The members whose rows a model's overall score covers, as far as this member knows."""
-    return set((entry.get("pooled_scores") or entry)["members"])
-
-
 def membership_change(figures: Sequence[Mapping[str, Any]], entry: Mapping[str, Any]) -> str:
     """A note if this model was scored by other members or on other examples than the one before it."""
     number, scores = entry["training_round"], entry.get("pooled_scores")

@@ -1,14 +1,15 @@
 """Says in a few sentences how good a job's model is, and how to use it. `job watch` ends with them."""
 
 from node.api.shapes import Boosting, Job
+from node.app.jobs.headline import headline, scored_by
+from node.app.jobs.model_scores import OWN
 from node.app.jobs.progress import pooled_losses
-from node.app.jobs.selection import overall_score, why_stopped
+from node.app.jobs.selection import why_stopped
 from node.app.text.units import counted
 from node.base.ml.metrics import format_metric
 from node.cli.basics import suggest
 from node.cli.jobs.boosting import outcome_lines, own_metric
 from node.cli.jobs.metrics import metric_name, metric_value, own_score, score_text
-from node.cli.jobs.pooled_scores import scored_by
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 
@@ -43,42 +44,23 @@ def usage_lines(job: Job, *, is_remote: bool) -> list[str]:
 
 
 def _score_lines(job: Job) -> list[str]:
-    scored = {entry["training_round"]: entry for entry in job["figures"] if metric_value(job, entry) is not None}
-    number = job["model_round"]
-    if job["state"] == "done":
-        subject = "The result is the model"
-    elif job["state"] == "failed" or not scored:
-        return []
-    else:
-        subject = "The best model so far is that"
-        number = _best_round(job)
-    if number is None:
-        return []
-    if number not in scored:
-        return [f"{subject} of round {number}."]
-    entry = scored[number]
+    is_done = job["state"] == "done"
+    subject = "The result is the model" if is_done else "The best model so far is that"
+    best = headline(job)
+    if best is None or best.entry is None:
+        return [f"{subject} of round {job['model_round']}."] if is_done and job["model_round"] is not None else []
+    entry, number = best.entry, best.entry["training_round"]
     sentence = f"{subject} of round {number}: {score_text(job, entry)}"
-    is_overall = overall_score(job, entry) is not None
-    if number and 0 in scored and scored_by(scored[0]) == scored_by(entry):
-        sentence += f", from {format_metric(metric_value(job, scored[0]) or 0)} before training"
+    first = job["figures"][0]
+    before = metric_value(job, first) if first["training_round"] == 0 else None
+    if number and before is not None and scored_by(first) == scored_by(entry):
+        sentence += f", from {format_metric(before)} before training"
     if 0 < len(scored_by(entry)) < len(job["participants"]):
         sentence += f", at {len(scored_by(entry))} of {len(job['participants'])} members"
     lines = [f"{sentence}."]
-    if is_overall and (here := entry["here"]) is not None and (own := own_score(job, here)):
+    if best.score["kind"] != OWN and (here := entry["here"]) is not None and (own := own_score(job, here)):
         lines.append(_own_line(here["rows"], metric_name(job), own))
     return lines
-
-
-def _best_round(job: Job) -> int | None:
-    """Among the models that the same members scored as the latest one. Other scores are not comparable."""
-    complete = [entry for entry in job["figures"] if entry["is_complete"] and metric_value(job, entry) is not None]
-    if not complete:
-        return None
-    sign = 1 if JobSpec.from_json(job["recipe"]).selection.maximize else -1
-    comparable = [entry for entry in complete if scored_by(entry) == scored_by(complete[-1])]
-    # In a tie, the later model wins.
-    best = max(reversed(comparable), key=lambda entry: sign * (metric_value(job, entry) or 0))
-    return int(best["training_round"])
 
 
 def _tree_lines(job: Job, boosting: Boosting) -> list[str]:

@@ -3,16 +3,15 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from node.app.jobs.failing import fails_everywhere, is_failing
+from node.app.jobs import waits
+from node.app.jobs.waits import is_failing
 from node.app.text.member_lists import offline_members, some_of
-from node.app.text.units import counted
-from node.base.messages import as_note, is_detail
+from node.base.messages import Message, as_note, is_detail
 from node.cli.basics import stopped_here, suggest
 from node.cli.verbose import is_verbose
 from node.edge.rpc.shapes import Job, JobSummary, Status
 
 UPGRADE_ADVICE = "The job waits for a vote on the protocol version. Run: lepton network upgrade"
-NOT_AN_OUTAGE = "The cause is probably the job's program or settings, not an outage."
 WAITING_POLLS = 4
 """`job watch` reports a wait that it has seen this many times in a row. Every phase waits for a moment."""
 
@@ -38,7 +37,8 @@ class Notices:
         if reason := status["failing_jobs"].get(job["id"]):
             messages.append(f"This member cannot train: {reason}")
         messages += false_sums(job)
-        messages += filter(None, (failing(job), paused(job)))
+        holdups = (waits.no_quorum(job), waits.stopping(job), waits.failing(job), waits.paused(job))
+        messages += [with_advice(job, sentence) for sentence in holdups if sentence]
         if advice := start_advice(job):
             messages.append(advice)
         wait = (job["training_round"], job["phase"], job["awaited"])
@@ -46,7 +46,7 @@ class Notices:
         self._wait = wait
         if job["awaited"] and not (job["queued_behind"] or is_failing(job)) and self._polls >= WAITING_POLLS:
             offline = offline_members(status)
-            message = f"{_round(job)} is waiting for: {some_of(job['awaited'], first=offline)}."
+            message = f"{waits.current_work(job)} is waiting for: {some_of(job['awaited'], first=offline)}."
             if disconnected := [org for org in job["awaited"] if org in offline]:
                 message += f" Not connected: {some_of(disconnected)}."
             # Each of a tree job's hundreds of sums may take a while, so only an outage is worth a message.
@@ -62,12 +62,11 @@ def job_state(job: JobSummary) -> str:
     """The state to display: for a job whose participants are busy, the jobs that it waits behind."""
     if job.get("stopped_here"):
         return stopped_here(job["state"])
+    state = waits.shown_state(job)
+    if state != "queued":
+        return state
     ahead = [f"{other['name']} ({other['id'][:16]})" for other in job["queued_behind"]]
-    if ahead:
-        return f"queued behind {', '.join(ahead)}"
-    if "evaluation" in job and job["state"] == "training":
-        return "evaluating"
-    return "failing" if is_failing(job) else job["state"]
+    return f"queued behind {', '.join(ahead)}"
 
 
 def local_error(job: JobSummary, status: Status) -> str:
@@ -82,27 +81,30 @@ def local_error(job: JobSummary, status: Status) -> str:
     return ""
 
 
-def failing(job: JobSummary) -> str:
-    """Where training fails, and what to do; empty if it fails nowhere."""
-    if not job.get("failing"):
+def with_advice(job: JobSummary, wait: str) -> str:
+    """A sentence of `waits`, with the commands that help. Empty if the sentence is."""
+    if not wait:
         return ""
+    return f"{wait} {_advice(job, Message(wait).code)}".rstrip()
+
+
+def _advice(job: JobSummary, code: str) -> str:
     id_ = job["id"][:16]
-    is_everywhere = fails_everywhere(job)
-    place = "every participant" if is_everywhere else some_of(job["failing"])
-    cause = NOT_AN_OUTAGE if is_everywhere else ""
-    retries = f"They retry less and less often. To end the job, {job['proposer']} can run: {suggest('job stop')} {id_}"
-    parts = (
-        f"Training failed at {place}.",
-        cause,
-        f"Each can see its own error with `{suggest('status')}` and `lepton job logs {id_}`.",
-        retries if is_failing(job) else "",
-    )
-    return " ".join(filter(None, parts))
-
-
-def missing_approvals(job: Job) -> list[str]:
-    """The participants that have not approved the job."""
-    return [org for org in job["participants"] if org not in job["approved"]]
+    match code:
+        case "job-stopping" if job["offline"]:
+            return f"To give up the trees instead, {job['proposer']} can run: {suggest('job abandon')} {id_}"
+        case "job-awaits-vote":
+            return "Run: lepton network upgrade"
+        case "job-needs-program":
+            return f"To review it, run: {suggest('program show')} {id_}"
+        case "job-round-paused":
+            return f"To end the job instead, {job['proposer']} can run: {suggest('job stop')} {id_}"
+        case "job-failing":
+            advice = f"See yours with `{suggest('status')}` and `lepton job logs {id_}`."
+            if is_failing(job):
+                advice += f" To end the job, {job['proposer']} can run: {suggest('job stop')} {id_}"
+            return advice
+    return ""
 
 
 def start_advice(job: JobSummary) -> str:
@@ -110,19 +112,6 @@ def start_advice(job: JobSummary) -> str:
     if job["state"] != "proposed" or job["start_with"] is None or len(job["approved"]) < job["start_with"]:
         return ""
     return f"To start with those who approved, {job['proposer']} can run: {suggest('job start')} {job['id'][:16]}"
-
-
-def paused(job: Job) -> str:
-    """Why a round waits for more members, and what to do; empty if it has enough, or if `failing` is the reason."""
-    if not job["shortfall"] or is_failing(job):
-        return ""
-    absent = [org for org in job["missing"] if org not in job.get("failing", ())]
-    missing = f" Missing: {some_of(absent)}." if absent else ""
-    return (
-        f"{_round(job)} is paused: it needs {counted(job['shortfall'], 'more participant')}.{missing} It resumes "
-        f"when enough are back. To end the job instead, {job['proposer']} can run: {suggest('job stop')} "
-        f"{job['id'][:16]}"
-    )
 
 
 def false_sums(job: Job) -> list[str]:
@@ -142,12 +131,6 @@ def unused_rows(job: Job) -> str:
     spans = [str(first) if first == last else f"{first}-{last}" for first, last in _spans(job["unused_rounds"])]
     plural = "s" if len(job["unused_rounds"]) > 1 else ""
     return f"Your rows were not used in training round{plural} {', '.join(spans)}."
-
-
-def _round(job: Job) -> str:
-    if "evaluation" in job:
-        return "The evaluation"
-    return "Training" if job.get("boosting") else f"Training round {job['training_round']}"
 
 
 def _spans(numbers: Sequence[int]) -> list[tuple[int, int]]:

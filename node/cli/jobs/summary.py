@@ -4,8 +4,10 @@ from typing import Final
 
 from node.api.shapes import Job, Status
 from node.app.jobs.progress import reason_of, round_count
+from node.app.jobs.repeating import NEVER_STARTED, refuser, why_not_again
 from node.app.jobs.selection import has_run_out_of_patience
-from node.app.text.member_lists import offline_members, some_of
+from node.app.jobs.waits import missing_approvals, waits
+from node.app.text.member_lists import some_of
 from node.app.text.units import counted
 from node.base.messages import as_note, has_code, is_detail, is_warning
 from node.cli.basics import suggest, suggested
@@ -24,7 +26,7 @@ def summary_lines(job: Job, status: Status, *, is_remote: bool) -> list[str]:
     """At most `LINES_MAX` lines. If there are too many notes, warnings come first."""
     results = result_lines(job)
     lines = [_headline(job), *results[:2], _members(job, status), *_next_steps(job, status, is_remote=is_remote)]
-    lines += [*results[2:], protections_line(job)]
+    lines += [*results[2:], _parent_line(job), protections_line(job)]
     lines = [_one_line(line) for line in lines if line]
     notes = [_one_line(note) for note in _notes(job, status)]
     room = LINES_MAX - len(lines)
@@ -36,7 +38,7 @@ def summary_lines(job: Job, status: Status, *, is_remote: bool) -> list[str]:
 
 def awaits_approval(job: Job, status: Status) -> bool:
     """Whether this member has yet to decide on the job."""
-    return job["state"] == "proposed" and status["org"] in notices.missing_approvals(job)
+    return job["state"] == "proposed" and status["org"] in missing_approvals(job)
 
 
 def _one_line(text: str) -> str:
@@ -59,19 +61,15 @@ def _headline(job: Job) -> str:
 
 
 def _members(job: Job, status: Status) -> str:
+    sentences = [notices.with_advice(job, wait) for wait in waits(job, status["org"])]
     if job["state"] == "proposed":
-        return f"Waiting for approval from {some_of(notices.missing_approvals(job))}."
-    sentences = [notices.failing(job), notices.paused(job)]
+        return " ".join(sentences)
     if job["left_out"]:
         sentences.append(f"Removed: {some_of(f'{org} ({why})' for org, why in job['left_out'].items())}.")
     absences = [note for note in job["notes"] if has_code(note, MISSED_CODE)]
     sentences += absences[-1:]
-    if job["state"] not in ("done", "failed"):
-        offline = offline_members(status)
-        if awaited := [org for org in job["awaited"] if org in offline]:
-            sentences.append(f"Offline, and awaited: {some_of(awaited)}.")
-    if any(sentences) or job["state"] == "failed":
-        return " ".join(filter(None, sentences))
+    if sentences or job["state"] in ("failed", *NEVER_STARTED):
+        return " ".join(sentences)
     if absent := sorted({*job["absent"], *job["missing"]}):
         return f"Missing: {some_of(absent)}."
     return f"Participants: {some_of(job['participants'])}. None is missing."
@@ -83,9 +81,27 @@ def _next_steps(job: Job, status: Status, *, is_remote: bool) -> list[str]:
         return [f"To approve it, run: {suggest('job approve')} {id_} {suggest_job_data(job)}"]
     if job["state"] == "failed":
         return [f"For this member's log of the job, run: {suggest('job logs')} {id_}"]
+    if job["state"] in NEVER_STARTED:
+        return [_repeating_advice(job, status["org"])]
     if job["state"] != "done":
         return [notices.start_advice(job) or f"To follow it, run: {suggest('job watch')} {id_}"]
     return [] if "evaluation" in job else usage_lines(job, is_remote=is_remote)
+
+
+def _repeating_advice(job: Job, org: str) -> str:
+    if why := why_not_again(job, org):
+        return why
+    advice = f"To propose it again, run: {suggest('job propose-again')} {job['id'][:16]}"
+    if refuser(job) in (None, org):
+        return advice
+    return f"{advice} [--without {refuser(job)}]"
+
+
+def _parent_line(job: Job) -> str:
+    parent = job.get("parent")
+    if parent is None or "evaluation" in job:
+        return ""
+    return f"It continues job {parent['job'][:16]}."
 
 
 def _comparability_notes(job: Job) -> list[str]:
@@ -102,8 +118,6 @@ def _notes(job: Job, status: Status) -> list[str]:
     urgent = notices.false_sums(job)
     if error := notices.local_error(job, status):
         urgent.append(f"This member cannot train: {error}")
-    if job["upgrade_helps"]:
-        urgent.append(notices.UPGRADE_ADVICE)
     urgent += _comparability_notes(job)
     latest_absence = [note for note in job["notes"] if has_code(note, MISSED_CODE)][-1:]
     notes = [note for note in (*job["notes"], notices.unused_rows(job)) if note and note not in latest_absence]

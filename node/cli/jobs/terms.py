@@ -5,17 +5,24 @@ from typing import Any
 
 from node.api.shapes import Job
 from node.app.authoring.files.about_table import about_rows
+from node.app.jobs import waits
 from node.app.jobs.progress import reason_of, round_count
 from node.app.jobs.selection import why_stopped
-from node.app.jobs.terms import constraint_rows, describe_terms, series_rows, sharing_members, site_argument_rows
+from node.app.jobs.terms import (
+    constraint_rows,
+    count_title,
+    describe_terms,
+    series_rows,
+    sharing_members,
+    site_argument_rows,
+)
 from node.app.text.member_lists import LISTED_MAX, some_of
 from node.app.text.units import counted
 from node.cli.basics import print_table, suggest
 from node.cli.jobs.boosting import activity
 from node.cli.jobs.protections import print_protections, print_waived_protections
-from node.cli.jobs.status import UPGRADE_ADVICE, failing, false_sums, job_state, paused, start_advice, unused_rows
+from node.cli.jobs.status import false_sums, job_state, start_advice, unused_rows, with_advice
 from node.learning.spec.job import JobSpec
-from node.learning.spec.privacy import count_heading
 
 
 def print_job(job: Job, error: str = "") -> None:
@@ -23,12 +30,7 @@ def print_job(job: Job, error: str = "") -> None:
     print_table(job["name"], ["", ""], [(name, value) for name, value in _terms(job, error) if value])
     print_protections(job["protections"])
     print_waived_protections(job["recipe"])
-    recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
-    is_private, holds_out = bool(recipe.get("privacy")), bool(recipe.get("held_out"))
-    count = count_heading(job.get("privacy_unit"), is_private=is_private, holds_out=holds_out)
-    if "evaluation" in job:
-        count = "scored examples"
-    columns = ["member", "status", count, "weight", "data sets"]
+    columns = ["member", "status", count_title(job), "weight", "data sets"]
     participants = job["participants"]
     if len(participants) > LISTED_MAX:
         participants = sorted(participants, key=lambda org: _status(job, org) in ("contributing", "approved"))
@@ -50,10 +52,10 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         ("started without", ", ".join(org for org in job["left_out"] if org not in job["participants"])),
         _round(job),
         ("waiting for", some_of(job["awaited"], first=job.get("failing", ()))),
-        ("to continue", job["upgrade_helps"] and UPGRADE_ADVICE),
-        ("failing", failing(job)),
+        ("to continue", with_advice(job, waits.vote(job))),
+        ("failing", with_advice(job, waits.failing(job))),
         ("error here", error),
-        ("paused", paused(job)),
+        ("paused", with_advice(job, waits.paused(job))),
         *(("false sum", message) for message in false_sums(job)),
         *((topic.lower(), text) for topic, text in describe_terms(job)),
         *series_rows(JobSpec.from_json(job["recipe"])),

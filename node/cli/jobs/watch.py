@@ -9,6 +9,7 @@ from rich.table import Table
 from node.api import Member
 from node.api.shapes import Job, Status
 from node.app.jobs.progress import round_count
+from node.app.jobs.waits import missing_approvals
 from node.app.text.member_lists import LISTED_MAX, offline_members, some_of
 from node.cli.basics import (
     CommandError,
@@ -26,7 +27,7 @@ from node.cli.jobs.group import JobId
 from node.cli.jobs.metrics import round_line, rounding_note
 from node.cli.jobs.results import result_lines, usage_lines
 from node.cli.jobs.scores import print_scores
-from node.cli.jobs.status import Notices, job_state, local_error, missing_approvals, unused_rows
+from node.cli.jobs.status import Notices, job_state, local_error, unused_rows
 from node.cli.verbose import is_verbose
 
 

@@ -122,6 +122,11 @@ class Calls(Protocol):
         """Download a file that the job's proposer shares."""
         ...
 
+    @call(APPROVE_TIMEOUT_S)
+    async def abandon_job(self, job: bytes) -> Outcome:
+        """End a tree job that is stopping without a model, and wait for the block."""
+        ...
+
     @call(RESTORE_TIMEOUT_S)
     async def job_changes(self, job: bytes) -> JobChanges:
         """How a continued job differs from the one that this member approved. It may have to hash large models."""

@@ -8,6 +8,7 @@ from typing import Any, NotRequired, TypedDict
 
 from node.edge.rpc.compute_shapes import Amount
 from node.edge.rpc.evaluation_shapes import JobEvaluation
+from node.edge.rpc.job_shapes import JobHoldups
 from node.edge.rpc.linkage_shapes import LinkageSummary
 from node.edge.rpc.model_shapes import ModelParent, ModelScore
 from node.edge.rpc.purge_shapes import PurgeNotice
@@ -323,7 +324,7 @@ class JobOptions(TypedDict):
     """The last day on which members keep its files, such as `2035-12-31`; None if there is no limit."""
 
 
-class JobSummary(JobOptions):
+class JobSummary(JobOptions, JobHoldups):
     """An entry in the list of training jobs."""
 
     id: str
@@ -347,7 +348,7 @@ class JobSummary(JobOptions):
     participants: list[str]
     approved: list[str]
     rows: dict[str, int]
-    """The count of training rows of each member that approved or, with a `privacy_unit`, of its persons."""
+    """Each approver's training rows or, with a `privacy_unit`, persons. A private job counts held-out ones too."""
     weights: dict[str, int]
     training_round: int
     """The round in progress, or the last one once the job has ended."""
@@ -355,8 +356,6 @@ class JobSummary(JobOptions):
     cohort: list[str]
     awaited: list[str]
     """The members that the current phase is waiting for."""
-    upgrade_helps: bool
-    """Whether the job waits for `lepton network upgrade`."""
     shortfall: int
     """How many members must return before a secure, robust or private job continues; 0 if it has enough."""
     missing: list[str]
@@ -388,6 +387,7 @@ class Job(JobSummary):
     unused_rounds: list[int]
     """The rounds, among the last 200, that closed without this participant's update."""
     figures: list[Figures]
+    parent: ModelParent | None
     stopped_because: str
     """Why the job is done, in sentences. Empty until then, and for trees: see `boosting`."""
     recipe: dict[str, Any] | None

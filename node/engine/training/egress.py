@@ -34,7 +34,9 @@ def job_violations(policy: EgressPolicy, job: JobView) -> list[str]:
         return _described(policy, exposure, values, "job")
     reasons = _described(replace(policy, norm_max=None), exposure, values, "job")
     if policy.norm_max is not None:
-        reasons.append("egress.norm_max is set, but the values of the script's lepton.sum cannot be clipped")
+        reasons.append(
+            Message.of("egress.norm_max is set, but the values of the script's lepton.sum cannot be clipped")
+        )
     if policy.values_max is not None and (summed := sum(one.size for one in spec.sums)) > policy.values_max:
         reasons.append(f"egress.values_max is {policy.values_max:,}, but the script's sums have {summed:,} values")
     return reasons
@@ -66,9 +68,11 @@ def why_forbidden(policy: EgressPolicy, job: JobView) -> str | None:
     """Why this member may send nothing in the job, for its operator; None if the job complies."""
     if not (reasons := job_violations(policy, job)):
         return None
-    return (
-        f"this member's egress policy does not allow the job: {'; '.join(reasons)}. Ask {job.proposer} to "
-        "propose a job that complies, or change node.toml and restart the daemon"
+    return Message.of(
+        "this member's egress policy does not allow the job: {reasons}. Ask {proposer} to propose a job that complies, "
+        "or change node.toml and restart the daemon",
+        reasons=Message("; ").join(reasons),
+        proposer=job.proposer,
     )
 
 
@@ -95,10 +99,11 @@ def _describe(violation: Violation, policy: EgressPolicy, exposure: Exposure, va
     match violation:
         case Violation.ALLOW_TREES:
             if policy.allow_trees is False:
-                return "egress.allow_trees is false, but the job trains trees"
-            return (
-                f"egress.k_min is {policy.k_min}, but the histograms of trees have cells with a single row "
-                "(to accept that, set egress.allow_trees = true)"
+                return Message.of("egress.allow_trees is false, but the job trains trees")
+            return Message.of(
+                "egress.k_min is {limit}, but the histograms of trees have cells with a single row "
+                "(to accept that, set egress.allow_trees = true)",
+                limit=policy.k_min,
             )
         case Violation.ALLOW_EXACT:
             if policy.allow_exact is False:
@@ -110,31 +115,56 @@ def _describe(violation: Violation, policy: EgressPolicy, exposure: Exposure, va
         case Violation.K_MIN:
             return f"egress.k_min is {policy.k_min}, but the study has k = {exposure.k}"
         case Violation.VALUES_MAX:
-            return f"egress.values_max is {policy.values_max:,}, but {_inputs_have(exposure, work)} {values:,} values"
+            return Message.of(
+                "egress.values_max is {limit:,}, but {inputs} {count:,} values",
+                limit=policy.values_max,
+                inputs=Message.of(_inputs_have(exposure, work)),
+                count=values,
+            )
         case Violation.NORM_MAX:
-            return "egress.norm_max is set, but the job's algorithm does not clip its updates"
+            return Message.of("egress.norm_max is set, but the job's algorithm does not clip its updates")
         case Violation.REQUIRE_SECURE:
             if work == "job":
-                return "egress.require_secure is set, but the job does not use secure aggregation"
+                return Message.of("egress.require_secure is set, but the job does not use secure aggregation")
             return (
                 f"egress.require_secure is set, but masks hide a site's sums only among {MASKING_SITES_MIN} or more "
                 f"data owners, and the study has {exposure.contributors}"
             )
         case Violation.EPSILON_MAX:
-            limit = f"egress.epsilon_max is {policy.epsilon_max:g}"
+            limit = Message.of("egress.epsilon_max is {limit:g}", limit=policy.epsilon_max)
             if exposure.cost is None:
-                return f"{limit}, but the {work} does not use differential privacy"
+                return Message.of("{limit}, but the {work} does not use differential privacy", limit=limit, work=work)
             epsilon = epsilon_of(exposure.cost, policy.delta)
-            return f"{limit}, but the {work} has ε = {epsilon:g} at δ = {policy.delta:g}"
+            return Message.of(
+                "{limit}, but the {work} has ε = {epsilon:g} at δ = {delta:g}",
+                limit=limit,
+                work=work,
+                epsilon=epsilon,
+                delta=policy.delta,
+            )
         case Violation.UNIT:
             if exposure.cost is None:
-                return f"egress.unit is {policy.unit}, but the {work} does not use differential privacy"
-            return f"egress.unit is {policy.unit}, but the {work}'s ε is per {describe_unit(exposure.unit)}"
+                return Message.of(
+                    "egress.unit is {unit}, but the {work} does not use differential privacy",
+                    unit=policy.unit,
+                    work=work,
+                )
+            return Message.of(
+                "egress.unit is {unit}, but the {work}'s ε is per {other}",
+                unit=policy.unit,
+                work=work,
+                other=describe_unit(exposure.unit),
+            )
         case Violation.CONTRIBUTORS_MIN:
             count = "the job's minimum is" if work == "job" else "the study's data owners number"
-            return f"egress.contributors_min is {policy.contributors_min}, but {count} {exposure.contributors}"
+            return Message.of(
+                "egress.contributors_min is {limit}, but {subject} {count}",
+                limit=policy.contributors_min,
+                subject=Message.of(count),
+                count=exposure.contributors,
+            )
         case Violation.ALLOW_OPEN_COLUMNS:
-            return "egress.allow_open_columns is false, but the job has columns with open = true"
+            return Message.of("egress.allow_open_columns is false, but the job has columns with open = true")
         case _:
             assert_never(violation)
 

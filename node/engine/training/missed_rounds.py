@@ -16,7 +16,7 @@ ROUNDS_READ_MAX: Final = 200
 NOTES_MAX: Final = 10
 MISSED_CODE: Final = "rounds-missed"
 
-_ABSENT: Final = "it was offline, or not ready to train"
+_ABSENT: Final = Message.of("it was offline, or not ready to train")
 """The ledger doesn't say why."""
 
 
@@ -27,20 +27,23 @@ def why_missed(job: JobView, record: TrainingRound, org: OrgId, error: str | Non
     """
     if org in record.candidates or (org not in record.cohort and job.is_left_out(org)):
         return None
-    setting = f"the job's deadline_ms = {job.terms.progress_deadline_ms}"
+    setting = Message.of("the job's deadline_ms = {deadline}", deadline=job.terms.progress_deadline_ms)
     if error:
         return f"it could not train: {error.rstrip('.')}"
     if org not in record.dropped:
         return _ABSENT
     if any(commitment.org == org for commitment in record.commitments):
-        return f"it committed an update, but did not deliver it or its sum within {setting}"
+        return Message.of("it committed an update, but did not deliver it or its sum within {setting}", setting=setting)
     if (cutoff_ms := JobSpec.of(job).cutoff_ms) is not None:
-        cause = f"it did not finish within the job's time limit of {cutoff_ms / 1000:g} s"
+        cause = Message.of("it did not finish within the job's time limit of {seconds:g} s", seconds=cutoff_ms / 1000)
         if error is None:
-            cause += ", could not train"
-        return f"{cause}, or showed no progress for {setting}"
+            cause = Message.of("{cause}, could not train", cause=cause)
+        return Message.of("{cause}, or showed no progress for {setting}", cause=cause, setting=setting)
     if error is None:
-        return f"it showed no progress for {setting}, or could not train. `lepton job logs` there says which"
+        return Message.of(
+            "it showed no progress for {setting}, or could not train. `lepton job logs` there says which",
+            setting=setting,
+        )
     return (
         f"it showed no progress for {setting}. It was offline, or its training used no CPU time, as when it waits "
         "for storage. To allow for that, raise deadline_ms in the job file"
@@ -97,7 +100,9 @@ def full_width_notes(training: View, job: JobView) -> tuple[str, ...]:
 
 
 def _rounds(numbers: Sequence[int]) -> str:
-    return f"rounds {numbers[0]} to {numbers[-1]}" if len(numbers) > 1 else f"round {numbers[0]}"
+    if len(numbers) == 1:
+        return Message.of("round {number}", number=numbers[0])
+    return Message.of("rounds {first} to {last}", first=numbers[0], last=numbers[-1])
 
 
 def _run_note(org: OrgId, numbers: Sequence[int], cause: str, *, is_ongoing: bool) -> str:

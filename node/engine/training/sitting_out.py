@@ -41,14 +41,19 @@ from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobView, Phase, measure_digest
 
 DOWNLOAD_PAUSE_S: Final = 5.0
+OFFLINE_CODE: Final = "participants-offline"
 _CAUSES: Final = {
-    FAILED_RULE: "it could not read its data or compute its histograms",
-    LOST_RULE: "it lost its files of this job, as after a restore from a backup",
-    EGRESS_RULE: "its egress policy no longer allows the job",
-    PERMISSION_RULE: "it may no longer use its data",
-    SUM_RULE: "no tree can be grown from the sum, as with one class, too few rows, tiny weights or false histograms",
-    CORRUPT_RULE: "another member sent it data that does not match the ledger or the other members' messages",
-    REPEAT_RULE: "a repeated sum had another result, so a participant changed its values",
+    FAILED_RULE: Message.of("it could not read its data or compute its histograms"),
+    LOST_RULE: Message.of("it lost its files of this job, as after a restore from a backup"),
+    EGRESS_RULE: Message.of("its egress policy no longer allows the job"),
+    PERMISSION_RULE: Message.of("it may no longer use its data"),
+    SUM_RULE: Message.of(
+        "no tree can be grown from the sum, as with one class, too few rows, tiny weights or false histograms"
+    ),
+    CORRUPT_RULE: Message.of(
+        "another member sent it data that does not match the ledger or the other members' messages"
+    ),
+    REPEAT_RULE: Message.of("a repeated sum had another result, so a participant changed its values"),
 }
 
 
@@ -203,17 +208,7 @@ def why_sitting_out(org: OrgId, view: LedgerView, own: OwnInput | None) -> str:
 
 
 def pause_notes(job: JobView) -> tuple[str, ...]:
-    """Explain a round that is paused for members that have committed, or a pending stop, from the ledger alone."""
-    if job.active and job.stops_after is not None:
-        return (
-            Message.note(
-                "job-stopping",
-                "{proposer} has stopped this job. It ends with the trees so far after a few more sums, which need "
-                "everyone. To end it now without a model, {proposer} can run: {lepton job stop} {id}",
-                proposer=job.proposer,
-                id=job.id.hex()[:16],
-            ),
-        )
+    """Explain a round that is paused for members that have committed, from the ledger alone."""
     commitments = () if job.current is None else job.current.commitments
     names = ", ".join(sorted(commitment.org for commitment in commitments if commitment.org in job.waiting_for))
     if not names:
@@ -239,7 +234,10 @@ def leave_notes(job: JobView) -> tuple[str, ...]:
         return (Message.of(template, why=why, job=job.id.hex()[:16]),)
     causes = _CAUSES
     if JobSpec.of(job).is_evaluation:
-        causes = _CAUSES | {FAILED_RULE: "it could not score the model", SUM_RULE: "the sum of the scores is invalid"}
+        causes = _CAUSES | {
+            FAILED_RULE: Message.of("it could not score the model"),
+            SUM_RULE: Message.of("the sum of the scores is invalid"),
+        }
     return tuple(
         Message.of(
             "{org} left because {cause}. For details, see `{lepton status}` or the daemon's log there.",

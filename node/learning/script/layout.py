@@ -85,16 +85,17 @@ class Layout:
         """The name of an averaged tensor's type in `torch`."""
         return (self.parameters.get(name) or self.buffers[name]).partition("[")[0]
 
-    def require_same(self, drafted: Layout) -> None:
+    def require_same(self, drafted: Layout, *, is_continued: bool = False) -> None:
         """Raise `ScriptError` unless this member's model has the drafted job's averaged tensors."""
         own, expected = self._shapes(), drafted._shapes()
         if names := [name for name in own | expected if own.get(name) != expected.get(name)]:
             here, there = (shapes.get(names[0], "absent, frozen or excluded") for shapes in (own, expected))
+            advice = f" {MISFIT_ADVICE}" if is_continued else ""
             raise ScriptError(
                 f"The script's model differs from the drafted one: `{names[0]}` is {here} here, but {there} in the "
                 "job. If its rows are this member's own, such as its customers, keep the layer at each member with "
                 "`exclude`. Fix its size in the script only if all members share the rows, as with a vocabulary. Then "
-                f"draft the job again. {MISFIT_ADVICE}"
+                f"draft the job again.{advice}"
             )
 
     def _shapes(self) -> dict[str, str]:

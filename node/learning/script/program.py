@@ -341,7 +341,7 @@ class ScriptProgram:
         return site.process
 
     def _require_drafted_model(self, process: ScriptProcess | ScriptRanks) -> None:
-        process.introduction.layout.require_same(self._layout)
+        process.introduction.layout.require_same(self._layout, is_continued=site.is_continued)
         if process.introduction.layout.frozen != self._layout.frozen:
             file = self._folder.with_name(FROZEN_FILE)
             _, (own,) = process.call({"do": "frozen"})

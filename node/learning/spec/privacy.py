@@ -52,8 +52,10 @@ def describe_privacy(recipe: Recipe) -> str | None:
 def describe_unit(unit: str | None) -> str:
     """Name what the guarantee protects, to follow the word "per"."""
     if unit is None:
-        return "row"
-    return f"group (as the program's {GROUP_IDS} defines it)" if unit == GROUP_IDS else f"person ({unit})"
+        return Message.of("row")
+    if unit == GROUP_IDS:
+        return Message.of("group (as the program's {function} defines it)", function=GROUP_IDS)
+    return Message.of("person ({unit})", unit=unit)
 
 
 def count_heading(unit: str | None, *, is_private: bool, holds_out: bool) -> str:

@@ -16,6 +16,7 @@ from pydantic import Field, ValidationError
 
 from node.base.errors import describe_errors
 from node.base.extras import optional_imports
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
 from node.learning.spec.columns import Boolean, Categorical, Date, Numeric, Survival
@@ -249,34 +250,47 @@ def has_small_batches(recipe: Recipe) -> bool:
     return is_small and recipe.uses_load_data and not recipe.is_version_1 and recipe.privacy is None
 
 
+def trained_batch_rows(recipe: Recipe) -> int | None:
+    """The batch size with which the job trains, which is at least the usual minimum. None for all rows at once."""
+    rows = recipe.training.batch_rows
+    if rows is None or has_small_batches(recipe):
+        return rows
+    return max(rows, CATEGORY_ROWS_MIN)
+
+
 def waived_protections(recipe: Recipe) -> list[str]:
     """Describe the small-group protections that do not apply, for a member that is asked to approve the job."""
     if recipe.evaluation is not None:
         return []
     lines = []
     if has_small_batches(recipe):
-        lines.append(
-            f"the job trains on batches of {recipe.training.batch_rows}, so the minimum of {CATEGORY_ROWS_MIN} "
-            "examples per step does not apply: an update can be dominated by a single example, and reveal it"
+        template = (
+            "the job trains on batches of {size}, so the minimum of {rows} examples per step does not apply: an update "
+            "can be dominated by a single example, and reveal it"
         )
-    if (steps := recipe.training.steps_per_round) and (size := recipe.training.batch_rows) and recipe.privacy is None:
-        lines.append(
-            f"each update comes from {steps:,} batches of {size:,}, which may be only some of your rows: it can then "
-            f"reveal a category or class with fewer than {CATEGORY_ROWS_MIN} rows among them"
+        lines.append(Message.of(template, size=recipe.training.batch_rows, rows=CATEGORY_ROWS_MIN))
+    if (steps := recipe.training.steps_per_round) and (size := trained_batch_rows(recipe)) and recipe.privacy is None:
+        template = (
+            "each update comes from {steps:,} batches of {size:,}, which may be only some of your rows: it can then "
+            "reveal a category or class with fewer than {rows} rows among them"
         )
+        lines.append(Message.of(template, steps=steps, size=size, rows=CATEGORY_ROWS_MIN))
     if recipe.time_limit is not None and (steps := recipe.time_limit.steps_min):
-        lines.append(
-            f"at the time limit, an update may come from only {steps:,} of a round's steps: it can then reveal a "
-            f"category or class with fewer than {CATEGORY_ROWS_MIN} rows among their batches"
+        template = (
+            "at the time limit, an update may come from only {steps:,} of a round's steps: it can then reveal a "
+            "category or class with fewer than {rows} rows among their batches"
         )
+        lines.append(Message.of(template, steps=steps, rows=CATEGORY_ROWS_MIN))
     if recipe.label is None and recipe.privacy is None and not recipe.family.is_resident:
-        lines.append(
-            f"the job has no label, so classes with fewer than {CATEGORY_ROWS_MIN} examples are not excluded from "
-            "training: an update can reveal that you have such examples"
+        template = (
+            "the job has no label, so classes with fewer than {rows} examples are not excluded from training: an "
+            "update can reveal that you have such examples"
         )
+        lines.append(Message.of(template, rows=CATEGORY_ROWS_MIN))
     if isinstance(recipe.label, Survival):
-        lines.append(
-            f"a survival job trains on every event, however rare: if your data or a batch has fewer than "
-            f"{CATEGORY_ROWS_MIN} events, an update can reveal those rows"
+        template = (
+            "a survival job trains on every event, however rare: if your data or a batch has fewer than {rows} "
+            "events, an update can reveal those rows"
         )
+        lines.append(Message.of(template, rows=CATEGORY_ROWS_MIN))
     return lines

@@ -16,6 +16,7 @@ UNKNOWN = {
 }
 RUNNING = JOB | {
     **{name: [] for name in ("figures", "unused_rounds", "false_sums", "failing", "missing")},
+    **{"lacks_quorum": False, "is_stopping": False, "offline": []},
     **{"name": "late", "rounds": 413, "reason": "", "shortfall": 0, "upgrade_helps": False, "awaited": ["cid"]},
 }
 LOSSES = {"training_loss": 0.25, "validation_loss": 0.3125}

@@ -19,6 +19,8 @@ from node.cli.main import lepton
 from node.edge.rpc import DaemonUnreachable
 
 JOB = {
+    **dict.fromkeys(("is_stopping", "lacks_quorum", "upgrade_helps", "shortfall"), False),
+    "offline": [],
     "id": "3f9a",
     "name": "heart [/b] [red]x",
     "state": "training",

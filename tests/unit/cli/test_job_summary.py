@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
+from node.app.jobs.waits import is_stuck, shown_state, waits
 from node.base.messages import Message
 from node.cli.main import lepton
 from tests.unit.cli.test_job import FakeMember
@@ -55,7 +56,7 @@ def test_a_running_job_shows_its_best_score_who_is_missing_and_the_next_command(
 
     assert show(TRAINING | {"notes": [absence]}) == [
         "heart (3f9a3f9a3f9a3f9a): training, round 4 of 20.",
-        "The best model so far is that of round 2: AUC 0.686 (weighted mean), from 0.500 before training.",
+        "The best model so far is that of round 2: AUC 0.686 (mean of members), from 0.500 before training.",
         "On your 100 held-out rows: AUC 0.800 ± 0.050 (standard error).",
         "ital is offline since round 4.",
         "To follow it, run: lepton job watch 3f9a3f9a3f9a3f9a",
@@ -67,7 +68,7 @@ def test_a_running_job_shows_its_best_score_who_is_missing_and_the_next_command(
 def test_scores_of_different_members_are_not_compared(show):
     lines = show(TRAINING | {"figures": [*TRAINING["figures"], scored(4, 0.661, ["east", "west"])]})
 
-    assert lines[1] == "The best model so far is that of round 4: AUC 0.661 (weighted mean), at 2 of 3 members."
+    assert lines[1] == "The best model so far is that of round 4: AUC 0.661 (mean of members), at 2 of 3 members."
     assert any(line.startswith("From round 4, the means are without ital") for line in lines)
 
 
@@ -109,3 +110,26 @@ def test_a_member_that_must_still_approve_sees_every_term(show):
         "To approve it, run: lepton job approve 3f9a3f9a3f9a3f9a --data FILE",
     ]
     assert len(show(proposed, org="east")) == 5
+
+
+@pytest.mark.parametrize(
+    ("changes", "state", "wait"),
+    [
+        ({"lacks_quorum": True}, "paused", "No quorum"),
+        ({"shortfall": 1, "missing": ["ital"]}, "paused", "Training round 4 is paused: it needs 1 more participant."),
+        ({"upgrade_helps": True}, "paused", "The job waits for a vote"),
+        ({"offline": ["ital"], "awaited": ["ital"]}, "training", "Offline, and awaited: ital."),
+        ({"is_stopping": True, "offline": ["ital"]}, "stopping", "Stopping; waiting for ital."),
+        ({"queued_behind": [{"id": "77c2", "name": "Long"}]}, "queued", "Queued behind Long"),
+        ({"failing": EVERYONE}, "failing", "Training failed at every participant."),
+        ({"state": "proposed", "approved": [], "needs_program": True}, "proposed", "allow the job's program"),
+    ],
+)
+def test_the_command_names_every_wait_that_a_page_does(show, changes, state, wait):
+    job = TRAINING | changes
+
+    sentences = waits(job, "west")
+
+    assert (shown_state(job), is_stuck(job)) == (state, True)
+    assert wait in " ".join(sentences)
+    assert all(sentence in " ".join(show(job)) for sentence in sentences)

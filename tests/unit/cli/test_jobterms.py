@@ -12,6 +12,8 @@ JOB = {
     **dict.fromkeys(Job.__required_keys__),
     **{name: [] for name in ("absent", "failing", "awaited", "contributors", "notes", "false_sums", "queued_behind")},
     **{name: {} for name in ("weights", "left_out", "used", "protections", "about")},
+    "offline": [],
+    "id": "3f9a",
     "aggregation": aggregation_as_json(Aggregation()),
     "name": "heart",
     "state": "proposed",

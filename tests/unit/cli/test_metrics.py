@@ -65,7 +65,7 @@ def test_a_curve_goes_from_the_lowest_to_the_highest_value():
 
 
 def test_a_line_for_each_round_has_the_curve_up_to_it():
-    assert round_line(JOB, JOB["figures"][1]) == "round   1: AUC 0.700 (mean of rounded scores)  ▁█"
+    assert round_line(JOB, JOB["figures"][1]) == "round   1: AUC 0.700 (rounded mean of members)  ▁█"
     alone = JOB | {"figures": [entry(0, None, here=OWN)]}
     assert "AUC 0.800 ± 0.050 (your data only)" in round_line(alone, alone["figures"][0])
 

@@ -17,7 +17,7 @@ from node.app.jobs import evaluation_text, protections, terms
 from node.base.findings.catalog import DECLARATIONS
 from node.base.messages import Message, recognize, without_label
 from node.engine.training.activities import ACTIVITIES
-from node.ledger.messages.endings import JOB_ENDINGS
+from node.ledger.messages.endings import JOB_DEPARTURES, JOB_ENDINGS, UNEXPLAINED_LEAVE
 from node.tables import PersonColumn
 from node.web import charts, connection_failures, outcomes, remedies, sign_in
 from node.web.i18n import CATALOGUES, LANGUAGES, Translations, catalogue
@@ -49,7 +49,7 @@ NOT_ON_PAGES = (
     *("analytics/data/drafting.py", "analytics/data/private_drafting.py"),
 )
 """Only a terminal or a program gets the findings of these files, so they need no translation."""
-RECOGNIZED = ACTIVITIES | JOB_ENDINGS
+RECOGNIZED = ACTIVITIES | JOB_ENDINGS | JOB_DEPARTURES
 MESSAGE_SOURCES = (
     *(
         "engine/training/**/*.py",
@@ -122,7 +122,7 @@ def test_the_recognized_messages_are_those_in_the_daemons_source():
 
 def test_translations_have_the_fields_of_their_codes():
     chinese = catalogue("zh", "messages")
-    declared = [*RECOGNIZED.items(), *REASONS.items(), *((one.code, one.text) for one in templates())]
+    declared = [*(RECOGNIZED | REASONS | UNEXPLAINED_LEAVE).items(), *((one.code, one.text) for one in templates())]
     required = {*RECOGNIZED, *(one.code for one in templates() if one.code and one.file.startswith(TRANSLATED))}
 
     assert required <= chinese.keys() <= dict(declared).keys() | DECLARATIONS.keys()

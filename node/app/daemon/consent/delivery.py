@@ -14,12 +14,16 @@ from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles
 from node.app.daemon.transactions import Transactions
 from node.app.folder.live import copy_notice
+from node.base.codec import encode
+from node.base.messages import Message
 from node.base.ports import Clock
 from node.base.types import Digest
 from node.edge.rpc import PENDING, OperatorRefusal, Outcome
 from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
 from node.engine.submitter import VALID_MS
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
 
 POLL_S: Final = 1.0
 RETRY_S: Final = 5.0
@@ -58,11 +62,12 @@ class Withdrawals(Capability):
         self._recorder = recorder
         self._transactions = transactions
         self._clock = clock
-        self._has_quorum = has_quorum
+        self.has_quorum = has_quorum
         self._sync_ledger = sync_ledger
         self._on_change = on_change
         self._deliveries: dict[Withdrawal, _Delivery] = {}
         self._wake = asyncio.Event()
+        self._finishing = asyncio.Lock()
         self._budgets = asyncio.Lock()
         """The last budget that reaches the ledger counts, so they must arrive in the operator's order."""
 
@@ -80,15 +85,50 @@ class Withdrawals(Capability):
         )
         return replace(outcome, notes=(*outcome.notes, *warnings))
 
+    async def abandon(self, job: Digest, wait_s: float) -> Outcome:
+        """Repeat the stop of a tree job, which makes the ledger fail it. Raises `OperatorRefusal`."""
+        if not self._is_stopping(job):
+            raise OperatorRefusal(
+                Message.of("Nothing was changed. Only the trees of a job that is stopping can be given up.")
+            )
+        call = training.CONTRACT, "stop", encode(training.Stop(job))
+        return await self._transactions.auditor.submit(*call, partial(self._transactions.submit, *call, wait_s))
+
+    async def _request_finish(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
+        """Send the stop of a tree job at most once, because the ledger takes a second one as giving up the trees."""
+        call = withdrawal.contract, withdrawal.method, withdrawal.payload
+        async with self._finishing:
+            if self._is_stopping(withdrawal.call.job):
+                note = Message.of("The job is already stopping, so nothing was changed.")
+                return Outcome(b"", True, self._transactions.engine.replica.height, True, "", "", (note,))
+            id_ = self._waiting_id(withdrawal)
+            if id_ is None:
+                id_ = Digest((await self._transactions.submit(*call, None)).transaction)
+        if wait_s is None:
+            return Outcome(id_, False, 0, False, "", "")
+        return await self._transactions.wait(id_, *call, wait_s)
+
+    def _is_stopping(self, id_: Digest) -> bool:
+        job = training.job(view(self._pending.committed, training.CONTRACT), id_)
+        return job is not None and job.active and job.stops_after is not None
+
+    def _waiting_id(self, withdrawal: Withdrawal) -> Digest | None:
+        """This member's transaction with the same call, if one still waits for a block."""
+        for transaction in self._transactions.engine.replica.waiting():
+            body = transaction.body
+            if body.org == self._recorder.org and Withdrawal(body.contract, body.method, body.payload) == withdrawal:
+                return transaction.id
+        return None
+
     async def _submit(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
         call = withdrawal.contract, withdrawal.method, withdrawal.payload
         if self._recorder.is_request_to_finish(withdrawal):
-            return await self._transactions.submit(*call, wait_s)
+            return await self._request_finish(withdrawal, wait_s)
         ends_a_permit = self._recorder.ends_a_permit(withdrawal)
         has_effect = ends_a_permit or self._pending.has_effect(withdrawal)
         # Any verb says no to the use of rows. But a proposer that ends its job doesn't mean to leave it.
         is_meant = self._pending.is_valid(withdrawal) if withdrawal.declared.is_proposers else has_effect
-        if not is_meant and self._has_quorum() and not self._deferral(withdrawal):
+        if not is_meant and self.has_quorum() and not self._deferral(withdrawal):
             # Probably a mistake, which must not stop anything. If the ledger doesn't say so, it counts after all.
             outcome = await self._transactions.submit(*call, wait_s)
             if outcome.accepted:
@@ -110,7 +150,7 @@ class Withdrawals(Capability):
         if notice := self._deferral(withdrawal):
             return Outcome(b"", False, 0, False, PENDING, "", (*notes, notice))
         left_s = wait_s or 0.0
-        while left_s > 0 and not await _wait_for(delivery.done, min(left_s, QUORUM_WAIT_S)) and self._has_quorum():
+        while left_s > 0 and not await _wait_for(delivery.done, min(left_s, QUORUM_WAIT_S)) and self.has_quorum():
             left_s -= QUORUM_WAIT_S
         if delivery.outcome is None:
             return Outcome(delivery.transaction, False, 0, False, PENDING, "", notes)

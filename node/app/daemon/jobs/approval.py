@@ -1,7 +1,6 @@
 """Prepares job approvals: selects this member's training data and validates it against the job."""
 
 import asyncio
-import shlex
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
@@ -25,6 +24,7 @@ from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_approvals import keep_approval, read_selection
 from node.app.daemon.data_choice import DataChooser, split_version
+from node.app.daemon.jobs import refusals
 from node.app.daemon.jobs.changes import hand_over_state, job_changes
 from node.app.daemon.jobs.run_options import run_options
 from node.app.daemon.jobs.space import space_notes, why_no_space
@@ -43,7 +43,6 @@ from node.base.findings.acceptance import ACCEPTED, stop_message, unaccepted
 from node.base.message_layouts import pack, unpack
 from node.base.messages import Message
 from node.base.ml.ports import DeviceError, Learner, LearnerError, Statistics
-from node.base.ml.selection import direction_problem
 from node.base.ports import Entropy, StateReader
 from node.base.read_hints import ZEROED, as_options, without_cellwise
 from node.base.sandbox.data_folder import DataFolderError
@@ -55,20 +54,15 @@ from node.edge.vault import Vault
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.egress import growth_warnings, why_forbidden
 from node.engine.training.files import MODELS_KEPT
-from node.engine.training.short_ids import SHORT_ID_DIGITS, twin_of
+from node.engine.training.short_ids import twin_of
 from node.engine.training.sitting_out import leave_notes, pause_notes
 from node.learning.data.range_errors import range_findings
 from node.learning.spec.job import JobSpec
-from node.learning.spec.privacy import delta_warnings, describe_unit
+from node.learning.spec.privacy import delta_warnings
 from node.ledger.contracts import privacy, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approve, JobState, JobView
-from node.ledger.contracts.training.early_start import NOT_APPROVED
 
-_MISSING_MODULE = (
-    "the job needs a module that is missing here. Install its package, or choose an --environment that has it. The "
-    "sandbox sees only the environment's own folder, not what a .pth file or `pip install -e` adds from elsewhere."
-)
 DASK_NOTE = Message.finding(
     "job-on-dask", "this job runs on your Dask cluster, whose scheduler and worker see your rows"
 )
@@ -128,13 +122,7 @@ class Approvals:
         """Reject the approval of a job that has started or ended, unless it confirms the one on the ledger."""
         if job.state is JobState.PROPOSED or self._rows.is_unconfirmed(job.id):
             return
-        state = job.state.name.lower()
-        if any(left.org == self._org and left.why == NOT_APPROVED for left in job.left_out):
-            raise OperatorRefusal(
-                f"{job.proposer} started the job without {self._org}, which had not approved it yet, so you can no "
-                f"longer join it; the job is {state}"
-            )
-        raise OperatorRefusal(f"the job is {state}; only a proposed job can be approved")
+        raise OperatorRefusal(refusals.not_proposed(job, self._org))
 
     async def with_file(
         self,
@@ -160,7 +148,9 @@ class Approvals:
             sign_off = partial(self._require_people, job, path, committed, b"", hints, run)
             statistics = await self._statistics(job, path, data, hints, deleted, sign_off, run)
             if await asyncio.to_thread(commit_data, path, data, committed.salt) != committed:
-                raise OperatorRefusal(f"{data} changed while it was checked; approve the job again")
+                raise OperatorRefusal(
+                    Message.of("{data} changed while it was checked; approve the job again", data=data)
+                )
             committed = replace(committed, notes=tuple(map(pack, statistics.notes)), read_as=hints.read_as)
             approve = Approve(job.id, committed.commitment, statistics.rows)
             await asyncio.to_thread(self._keep, job, approve, committed, run)
@@ -288,15 +278,12 @@ class Approvals:
         """Reject a second approval. The ledger would too, but only after we had overwritten the first one's record."""
         self._sign_off.require_not_proposer(job.id.hex())
         if approval_in(job, self._org) is not None and not self._rows.is_unconfirmed(job.id):
-            raise OperatorRefusal("you have approved this job already; it starts when all participants approve it")
+            raise OperatorRefusal(refusals.APPROVED_ALREADY)
 
     def _require_acceptable(self, job: JobView) -> None:
         """Reject a job that shares its short id, misstates its privacy or metric, or exceeds this member's limits."""
         if (twin := twin_of(self._state, job.id)) is not None:
-            raise OperatorRefusal(
-                f"the id of job {twin} begins with the same {SHORT_ID_DIGITS} digits, so the two jobs would share "
-                "files. That does not happen by chance: refuse both, and ask their proposer for an explanation"
-            )
+            raise OperatorRefusal(refusals.shared_short_id(twin))
         if (why := why_inconsistent(job) or self._why_not(job)) is not None:
             raise OperatorRefusal(why)
 
@@ -311,20 +298,13 @@ class Approvals:
         """The approval publishes the exact number of a unit's values, so another member must not choose it alone."""
         unit = job.privacy_unit
         if given and given != unit:
-            raise OperatorRefusal(
-                f"the job's ε is per {describe_unit(unit)}, not per {describe_unit(given)}; if that is wrong for your "
-                "data, refuse the job"
-            )
+            raise OperatorRefusal(refusals.other_unit(unit, given))
         is_own = journal_of(self._folder).read().release(own_proposal(job.id).slot) is not None
         if unit is not None and not is_own and unit not in (given, budgeted, self._egress.unit):
-            raise OperatorRefusal(
-                f"the job's privacy unit is {unit}: approving publishes its exact number of distinct values, and ε "
-                "protects a person only if it identifies persons in your data. To confirm that it does, approve with "
-                + shlex.quote(f"--unit={unit}")
-            )
+            raise OperatorRefusal(refusals.unconfirmed_unit(unit))
 
     def _why_not(self, job: JobView) -> str | None:
-        why = _why_wrong_direction(job) or why_forbidden(self._egress, job) or self._why_wrong_terms(job)
+        why = refusals.why_wrong_direction(job) or why_forbidden(self._egress, job) or self._why_wrong_terms(job)
         return why or why_model_withheld(self._state, job) or why_no_space(job, self._models_kept, self._folder)
 
     def _why_wrong_terms(self, job: JobView) -> str | None:
@@ -333,7 +313,7 @@ class Approvals:
         try:
             algorithm_of(job, self._learner)
         except LearnerError as error:
-            return f"{error} Ask {job.proposer} to propose it again."
+            return refusals.wrong_terms(job, str(error))
         return None
 
     async def _require_no_bypass(self, path: Path, declared: tuple[str, ...]) -> None:
@@ -346,7 +326,7 @@ class Approvals:
     async def _attempt(self, job: JobView, run: RunOptions) -> AsyncIterator[tuple[str, ...]]:
         """Give an attempt to approve its own worker and output folder. Yields a note if that deleted files."""
         if job.id in self._attempts:
-            raise OperatorRefusal("another attempt to approve this job is still checking its data; wait until it ends")
+            raise OperatorRefusal(refusals.OTHER_ATTEMPT)
         self._attempts.add(job.id)
         try:
             has_rival = await asyncio.to_thread(read_selection, self._folder, job.id) is not None
@@ -463,7 +443,7 @@ class Approvals:
             raise OperatorRefusal(str(error)) from error
         except LearnerError as error:
             if runs_program and "ModuleNotFoundError: " in str(error):
-                raise OperatorRefusal(f"{_MISSING_MODULE} {error}") from error
+                raise OperatorRefusal(Message(refusals.MISSING_MODULE, " ", str(error))) from error
             raise OperatorRefusal(
                 Message.error("data-unfit-for-job", "{data} does not fit the job: {reason}", data=name, reason=error)
             ) from error
@@ -493,8 +473,3 @@ class Approvals:
                 Message.finding("job-device", "this job {verb} on {device}", verb=verb, device=statistics.device)
             )
         return (*statistics.reading, *statistics.notes, *device, *self._placement, *([charge] if charge else []))
-
-
-def _why_wrong_direction(job: JobView) -> str | None:
-    problem = direction_problem(JobSpec.of(job).selection)
-    return problem and f"The job's {problem}. Ask {job.proposer} to propose it again."

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from node.app.consent.entries.approvals import invited
 from node.app.jobs.options import terms_as_json
+from node.base.messages import Message
 from node.base.sandbox.bundle import SINGLE_FILE, BundleError, files_in
 from node.edge.rpc.change_shapes import ChangedTerm
 from node.learning.spec.job import JobSpec
@@ -31,12 +32,18 @@ _HEADER_LINES: Final = 2
 _RENAMED: Final = ("progress_deadline_ms", "weight_cap_permille")
 """`terms_as_json` has these in the units of a job file."""
 _IMPLIED: Final = (
-    *(("recipe", "start", name) for name in ("sha256", "values")),
+    *(("recipe", "start", name) for name in ("sha256", "values", "rounds", "schedule_rounds", "steps")),
     ("server_optimizer", "start"),
     ("recipe", "model", "source"),
     ("recipe", "model", "sha256"),
 )
-"""These change in every continuation, or belong to the code."""
+"""These follow from the earlier jobs and the other terms, or belong to the code."""
+_IN_WORDS: Final = {
+    ("recipe", "start", "version"): Message.of("version of the training rules"),
+    ("recipe", "start", "frozen"): Message.of("digest of the frozen weights"),
+}
+"""Terms that Lepton sets, so that no job file has their names."""
+_TAKES_PART: Final = Message.of("takes part")
 
 type _Path = tuple[str, ...]
 
@@ -54,7 +61,7 @@ def changed_terms(approved: JobView, job: JobView) -> list[ChangedTerm]:
     before, after = dict(_leaves(_document(approved))), dict(_leaves(_document(job)))
     paths = [path for path in before | after if path not in _IMPLIED and before.get(path) != after.get(path)]
     paths.sort(key=lambda path: (path[:2] == ("recipe", "columns"), path[0] == "recipe"))
-    return [_change(path, before.get(path), after.get(path)) for path in paths]
+    return [*_schedule(job), *(_change(path, before.get(path), after.get(path)) for path in paths)]
 
 
 @lru_cache(maxsize=4)
@@ -81,13 +88,22 @@ def code_diff(approved: str, source: str) -> CodeDiff:
     return CodeDiff("\n".join(map(_shortened, shown)), is_complete)
 
 
+def _schedule(job: JobView) -> list[ChangedTerm]:
+    """A row if the job doesn't start its learning-rate schedule again."""
+    spec = JobSpec.of(job)
+    if spec.start is None or not spec.start.rounds_before or spec.is_evaluation:
+        return []
+    resumes = Message.of("resumes after round {round:,}", round=spec.start.rounds_before)
+    return [{"name": Message.of("learning-rate schedule"), "before": None, "after": resumes}]
+
+
 def _document(job: JobView) -> dict[str, Any]:
     document = {field.name: getattr(part, field.name) for part in (job.terms, job.options) for field in fields(part)}
     for name in _RENAMED:
         del document[name]
     document |= terms_as_json(job)
     document["proposer"] = job.proposer
-    document["participants"] = dict.fromkeys(invited(job), "takes part")
+    document["participants"] = dict.fromkeys(invited(job), _TAKES_PART)
     document["recipe"] = JobSpec.of(job).as_json()
     return document
 
@@ -128,13 +144,14 @@ def _change(path: _Path, before: str | None, after: str | None) -> ChangedTerm:
         skipped = max(0, same - _CONTEXT_CHARACTERS)
 
     def shown(text: str | None) -> str | None:
-        if text is None:
-            return None
+        if text is None or text is _TAKES_PART:
+            return text
         if skipped:
             text = "…" + text[skipped:]
         return _shortened(_escaped(text))
 
-    return {"name": _shortened(_escaped(".".join(path))), "before": shown(before), "after": shown(after)}
+    name = _IN_WORDS.get(path) or _shortened(_escaped(".".join(path)))
+    return {"name": name, "before": shown(before), "after": shown(after)}
 
 
 def _files(source: str) -> dict[str, str]:

@@ -9,7 +9,7 @@ from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.statistics import CATEGORY_ROWS_MIN, has_small_batches
+from node.learning.spec.statistics import has_small_batches, trained_batch_rows
 from node.ledger.contracts.about import keep_until_of
 from node.ledger.contracts.training import JobView
 
@@ -110,11 +110,9 @@ def _fewest_rows(recipe: Recipe) -> float:
         # A script chooses its own batches, so only this limit can be compared.
         return steps_min or math.inf
     steps = steps_min or recipe.training.steps_per_round
-    batch_rows = recipe.training.batch_rows
+    batch_rows = trained_batch_rows(recipe)
     if steps is None or batch_rows is None:
         return math.inf
-    if not has_small_batches(recipe):
-        batch_rows = max(batch_rows, CATEGORY_ROWS_MIN)
     return steps * batch_rows
 
 

@@ -37,7 +37,12 @@ def read_boosting(job: JobView, results: Results) -> shapes.Boosting | None:
     evaluations = results.boosting_log(job.id).evaluations(latest=True) if job.active else {}
     if evaluations:
         boosting["here"] = {"round": max(evaluations), **own_metrics(evaluations[max(evaluations)])}
-    boosting["stage"], boosting["rounds"], boosting["best_round"] = progress.stage, rounds, progress.best_round
+    boosting["stage"] = progress.stage
+    boosting["rounds"] = rounds
+    if job.state is JobState.FAILED:
+        # It has no model to score, and each member got to another round.
+        return boosting
+    boosting["best_round"] = progress.best_round
     boosting["inherited"] = progress.inherited
     boosting["stopped_early"] = is_done and not job.reason and progress.rounds < spec.trees.n_estimators
     boosting["training_loss"] = _after(shown, progress.training_loss)

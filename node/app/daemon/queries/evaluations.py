@@ -57,7 +57,13 @@ def approval_notes(job: JobView, examples: int, policy: EgressPolicy) -> Iterato
     if not JobSpec.of(job).is_evaluation:
         return
     if examples < policy.k_min:
-        raise OperatorRefusal(f"egress.k_min is {policy.k_min}, but your score would rest on {examples} examples")
+        raise OperatorRefusal(
+            Message.of(
+                "egress.k_min is {limit}, but your score would rest on {count} examples",
+                limit=policy.k_min,
+                count=examples,
+            )
+        )
     minimum = _examples_min(job)
     if examples >= minimum:
         yield Message.note("examples-scored", "your score rests on {count:,} examples", count=examples)

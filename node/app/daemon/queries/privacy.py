@@ -9,6 +9,7 @@ from node.app.consent.entries.ids import resolve_id
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
 from node.app.text.budgets import NOT_CHARGED, further_jobs, largest_epsilon
+from node.app.text.words import word
 from node.base.messages import Message
 from node.base.ml.accounting import epsilon_of
 from node.base.ports import StateReader
@@ -89,11 +90,15 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
     """
     budget, cost = privacy.budget(state, data) if data else None, job.privacy_cost
     if budget is None:
-        subject = f"{data} has no privacy budget" if data else "a file has no privacy budget"
-        return "" if cost is None else f"{NOT_CHARGED}: {subject}."
+        if cost is None:
+            return ""
+        subject = data or Message.of("a file")
+        return Message.of("{outcome}: {data} has no privacy budget.", outcome=word(NOT_CHARGED), data=subject)
     delta, remaining = float(budget.delta), budget.limit - privacy.spent(state, data)
     unit = privacy.unit_of(state, data)
-    table = "a [privacy] table" if unit is None else f"[privacy] unit = {json.dumps(unit, ensure_ascii=False)}"
+    table = Message.of("a [privacy] table")
+    if unit is not None:
+        table = f"[privacy] unit = {json.dumps(unit, ensure_ascii=False)}"
     JobSpec.of(job).family.require(
         Feature.PRIVACY_BUDGET,
         lambda reason: OperatorRefusal(
@@ -102,7 +107,7 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
                 "{data} has a privacy budget, but {reason}. {advice}",
                 data=data,
                 reason=reason,
-                advice=_propose_again(job, org, f"another model and {table}"),
+                advice=_propose_again(job, org, Message.of("another model and {table}", table=table)),
             )
         ),
     )
@@ -124,15 +129,19 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
                 data=data,
                 unit=describe_unit(unit),
                 privacy_unit=describe_unit(job.privacy_unit),
-                advice=_propose_again(job, org, table if unit else "no [privacy] unit"),
+                advice=_propose_again(job, org, table if unit else Message.of("no [privacy] unit")),
             )
         )
-    needs = f"ε = {epsilon_of(cost, delta):g} at δ = {delta:g}" + (f" per {describe_unit(unit)}" if unit else "")
-    total = f"the privacy budget of {data} (ε = {epsilon_of(budget.limit, delta):g})"
+    needs = Message.of("ε = {epsilon:g} at δ = {delta:g}", epsilon=epsilon_of(cost, delta), delta=delta)
+    if unit:
+        needs = Message.of("{cost} per {unit}", cost=needs, unit=describe_unit(unit))
+    total = Message.of("the privacy budget of {data} (ε = {limit:g})", data=data, limit=epsilon_of(budget.limit, delta))
     if cost > remaining:
         enough = math.ceil(epsilon_of(budget.limit - remaining + cost, delta) * 100) / 100
         owner, name = data_owner(data), data.partition("/")[2]
-        action = "raise the budget" if owner == org else f"ask {owner} to raise the budget"
+        action = Message.of("ask {owner} to raise the budget", owner=owner)
+        if owner == org:
+            action = Message.of("raise the budget")
         raise OperatorRefusal(
             Message.error(
                 "budget-overdrawn",
@@ -142,20 +151,25 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
                 total=total,
                 spent=epsilon_of(budget.limit - remaining, delta),
                 remaining=further_jobs(largest_epsilon(remaining, delta)),
-                advice=_propose_again(job, org, "a smaller epsilon"),
+                advice=_propose_again(job, org, Message.of("a smaller epsilon")),
                 action=action,
                 name=name,
                 enough=enough,
             )
         )
-    refunds = "; rounds without an update from this member are refunded when the job ends"
     after = further_jobs(largest_epsilon(remaining - cost, delta))
-    return f"This job charges {needs} to {total}{refunds}. After it, {after}."
+    return Message.of(
+        "This job charges {needs} to {total}; rounds without an update from this member are refunded when the job "
+        "ends. After it, {after}.",
+        needs=needs,
+        total=total,
+        after=after,
+    )
 
 
 def _propose_again(job: JobView, org: str, change: str) -> str:
     if job.proposer != org:
-        return f"Ask {job.proposer} to propose it with {change}"
+        return Message.of("Ask {proposer} to propose it with {change}", proposer=job.proposer, change=change)
     return Message.of(
         "Withdraw it ({lepton job withdraw} {job}) and propose it with {change}", job=job.id.hex()[:16], change=change
     )

@@ -42,6 +42,10 @@ class Versions:
                 versions += self._describe(training, job, [job.result.training_round], lineage)
         return versions
 
+    def parent_of(self, training: View, job: JobView) -> ModelParent | None:
+        """The model from which a job starts, if one of its proposer's earlier jobs has trained it."""
+        return _cached(self._parents, job.id, partial(_Lineage(training).parent_of, job))
+
     def _describe(self, training: View, job: JobView, numbers: list[int], lineage: _Lineage) -> Iterator[ModelVersion]:
         figures = {entry["training_round"]: entry for entry in read_figures(training, job, self._results, numbers)}
         approvals = {approval.org: approval for approval in job.approvals}

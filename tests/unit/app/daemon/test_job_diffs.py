@@ -60,7 +60,10 @@ def test_a_new_starting_model_is_no_change_but_a_resumed_schedule_is(job):
     start = {"sha256": "ab" * 32, "values": 3}
 
     assert rows(job(), job({"start": start})) == []
-    assert rows(job(), job({"start": start | {"rounds": 5}})) == [("recipe.start.rounds", None, "5")]
+    assert rows(job(), job({"start": start | {"rounds": 5}})) == [
+        ("learning-rate schedule", None, "resumes after round 5")
+    ]
+    assert rows(job(), job({"start": start | {"rounds": 5, "schedule_rounds": 0, "steps": 40}})) == []
 
 
 def test_unknown_fields_and_terms_show_without_being_listed(job):

@@ -164,3 +164,13 @@ def test_a_time_limit_can_be_added_and_removed():
     assert sent(changed(timed, {"recipe.time_limit": None}, None, LATEST)) == sent(proposal())
     with pytest.raises(JobFileError, match="`time_limit` needs protocol version 8"):
         timed.call(7)
+
+
+@pytest.mark.parametrize(("before", "after", "position"), [(2, 4, 30), (2, 10, 15), (10, 1, 60)])
+def test_the_position_in_the_data_counts_batches_as_they_are_trained(before, after, position):
+    training = {"steps_per_round": 10, "batch_rows": before, "optimiser": "sgd", "learning_rate": 0.1}
+    earlier = proposal(recipe=RECIPE | {"training": training, "start": START | {"rounds": 3}})
+
+    new = changed(earlier, {"recipe.training.batch_rows": after}, None, LATEST)
+
+    assert JobSpec.of(new).recipe.start.steps_before(10) == position

@@ -504,3 +504,13 @@ def test_a_compiled_model_has_the_names_of_the_original(worker):
 
     assert worker.layout.excluded == ["_orig_mod.head.weight"]
     assert safetensors.torch.load(worker.replies[1][1][0]).keys() == original.state_dict().keys()
+
+
+@pytest.mark.parametrize("is_continued", [False, True])
+def test_only_a_continued_job_gets_the_advice_for_continuations(is_continued):
+    own, drafted = (Layout({"w": f"float32[{size}]"}, {}, {}, [], [], "a", False) for size in (2, 3))
+
+    with pytest.raises(lepton.ScriptError, match="differs") as error:
+        own.require_same(drafted, is_continued=is_continued)
+
+    assert ("A continued job" in str(error.value)) == is_continued

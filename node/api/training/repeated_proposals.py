@@ -1,0 +1,91 @@
+"""Proposes a refused or withdrawn job again. Importing this module loads the training engine."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from node.api.errors import InvalidArgument
+from node.api.models import read_model
+from node.api.session import Session, run_in_thread
+from node.api.shapes import Job
+from node.app.authoring.files.job_proposal import JobProposal
+from node.app.consent.entries.approvals import terms_of
+from node.app.consent.lifecycle.store import journal_of
+from node.app.folder.audit_trail import call_ref
+from node.app.folder.settings import Folder
+from node.app.folder.stored_ledger import stored_ledger
+from node.app.jobs.continuation import participants_after, too_few_for_masks, with_masks_for, with_optimizer_state
+from node.app.jobs.evaluation import EvaluationProposal
+from node.app.jobs.repeating import why_not_again
+from node.base.messages import Message
+from node.base.types import Digest, OrgId
+from node.core.permits import Kind, Name
+from node.edge.rpc import Outcome
+from node.edge.rpc.model_shapes import ModelParent
+from node.engine.training.starts import stage_start
+from node.learning.spec.job import JobSpec
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import JobView
+from node.ledger.contracts.training.validation import SECURE_MINIMUM
+
+
+async def propose_again(session: Session, job: Job, without: Sequence[str]) -> Outcome:
+    """See `Jobs.propose_again`."""
+    if why := why_not_again(job, session.settings.org):
+        raise InvalidArgument(why)
+    orgs = participants_after(job["participants"], (), without)
+    await session.require_members(orgs)
+    earlier = await run_in_thread(lambda: _own_proposal(Folder(session.folder), job["id"]))
+    proposal = _for_participants(session, earlier, orgs)
+    parent = job["parent"]
+    if parent is not None:
+        proposal = await _with_start(session, proposal, parent)
+    call = proposal.call((await session.client.status())["protocol"])
+    if parent is not None:
+        await session.require_record("continuing", ref=call_ref("training", *call), job=parent["job"])
+    return await session.send("training", *call)
+
+
+def _own_proposal(folder: Folder, id_: str) -> JobView:
+    """A forged job could name any model of this member as its start, and anyone as a participant."""
+    with stored_ledger(folder) as state:
+        job = training.job(view(state, training.CONTRACT), Digest(bytes.fromhex(id_)))
+    assert job is not None, "the daemon has shown this job"
+    permit = journal_of(folder).read().last(Name.of(Kind.PROPOSAL, job.id))
+    if JobSpec.of(job).claims_start and (permit is None or permit.terms != terms_of(job)):
+        raise InvalidArgument(
+            Message.of("This member has no record of proposing these terms, so it doesn't send their model to anyone.")
+        )
+    return job
+
+
+def _for_participants(session: Session, job: JobView, orgs: Sequence[str]) -> JobProposal:
+    """The job's proposal for these participants. Only terms that depend on their number change."""
+    count = len(orgs)
+    terms = replace(job.terms, participants=tuple(map(OrgId, orgs)))
+    options = job.options
+    if job.exact:
+        if job.aggregation.secure and count < SECURE_MINIMUM:
+            session.report(too_few_for_masks("sums"))
+        kind = EvaluationProposal if JobSpec.of(job).is_evaluation else JobProposal
+        return kind(replace(terms, minimum=count), options)
+    if (options.start_with or 0) >= count:
+        options = replace(options, start_with=None)
+    return with_masks_for(JobProposal(terms, options), len(job.terms.participants), session.report)
+
+
+async def _with_start(session: Session, proposal: JobProposal, parent: ModelParent) -> JobProposal:
+    """Stage the parent model again, and the state of its server optimizer if the job had that."""
+    folder = Folder(session.folder)
+    model = await read_model(session, f"{parent['job']}/{parent['training_round']}")
+    await run_in_thread(lambda: stage_start(folder.models, model))
+    optimizer = proposal.options.server_optimizer
+    if optimizer is None or optimizer.start is None:
+        return proposal
+    id_ = bytes.fromhex(parent["job"])
+    # The parent model need not be its job's result.
+    path = await session.client.restore_model(id_, parent["training_round"])
+    trained = {**await session.client.job(id_), "model_path": path}
+    fresh = replace(proposal.options, server_optimizer=replace(optimizer, start=None))
+    options = await run_in_thread(lambda: with_optimizer_state(fresh, trained, folder, session.report))
+    return replace(proposal, options=options)
