@@ -11,6 +11,7 @@ from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.text.timestamps import iso
+from node.app.text.words import word
 from node.base.findings.acceptance import ACCEPTED, FindingError, accepting, how_to_accept, is_accepted, unaccepted
 from node.base.messages import Message, without_label
 from node.edge.rpc import Outcome, topics
@@ -76,11 +77,11 @@ class Approvals:
         from node.api.reviews.questions import second_review
         from node.api.study.text import WITHOUT_ALLOWED
 
-        notes = (*(f"{label}: {text}" for label, text in described(_document(first))), *first.notes)
+        notes = (*(Message(word(label), ": ", text) for label, text in described(_document(first))), *first.notes)
         notes += await self._warnings(first.decision)
         allows_without = WITHOUT_ALLOWED in notes
         review = await second_review(self._session, first, described(_document(first)), allows_without=allows_without)
-        words = f"Give the second approval to {first.decision.title}?"
+        words = Message.of("Give the second approval to {title}?", title=first.decision.title)
         parties = await self._parties(first.decision)
         self._session.confirm(Question(words=words, notes=notes, review=review, parties=parties))
         with commenting(comment, confirms=first.decision.id):
@@ -110,7 +111,9 @@ class Approvals:
         waiting = await self._waiting() if text else []
         matches = [one for one in waiting if one.decision.id.startswith(text) or one.decision.subject.startswith(text)]
         if len(matches) != 1:
-            problem = f"{len(matches)} first approvals match" if matches else "no first approval matches"
+            problem = Message.of("no first approval matches")
+            if matches:
+                problem = Message.of("{count} first approvals match", count=len(matches))
             raise InvalidArgument(
                 Message.of("{problem} {text!r}; to list them: {lepton approval list}", problem=problem, text=text)
             )
@@ -132,7 +135,9 @@ class Approvals:
             return await run_in_thread(lambda: second_notes(self._session, call.rules))
         if decision.kind == "query":
             query = await Stats(self._session).get(decision.subject)
-            return f"{query['analyst']} asks: {query_text(query['query'])}", *filter(None, [query["decision"]])
+            return Message.of(
+                "{analyst} asks: {query}", analyst=query["analyst"], query=query_text(query["query"])
+            ), *filter(None, [query["decision"]])
         if decision.kind not in ("study", "allow-without"):
             return ()
         study = await Studies(self._session).get(decision.subject)
@@ -212,7 +217,7 @@ def _require_same_acceptances(first: FirstApproval) -> None:
 
 def described(waiting: WaitingApproval) -> list[tuple[str, str]]:
     """What the second approver reads, as labels and texts."""
-    rows = [("approved by", f"{waiting['first']}, {iso(waiting['since_ms'])}"), *waiting["terms"].items()]
+    rows = [("approved by", Message(waiting["first"], ", ", iso(waiting["since_ms"]))), *waiting["terms"].items()]
     return [(label, text) for label, text in (*rows, ("comment", waiting["comment"])) if text]
 
 

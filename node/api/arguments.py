@@ -27,7 +27,9 @@ def parse_org(text: str) -> OrgId:
     """Validate an organisation name."""
     if not is_org_id(text):
         raise InvalidArgument(
-            f"{text!r} is not a valid organisation name: use 1 to 63 characters of a-z, 0-9, '-' and '_'"
+            Message.of(
+                "{text!r} is not a valid organisation name: use 1 to 63 characters of a-z, 0-9, '-' and '_'", text=text
+            )
         )
     return OrgId(text)
 
@@ -37,7 +39,9 @@ def parse_moment(text: str) -> int:
     try:
         moment = datetime.datetime.fromisoformat(text)
     except ValueError as error:
-        raise InvalidArgument(f"{text!r} is not a date or time: write 2027-01-31 or 2027-01-31T12:00:00") from error
+        raise InvalidArgument(
+            Message.of("{text!r} is not a date or time: write 2027-01-31 or 2027-01-31T12:00:00", text=text)
+        ) from error
     aware = moment if moment.tzinfo is not None else moment.replace(tzinfo=datetime.UTC)
     return (aware - datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)) // datetime.timedelta(milliseconds=1)
 
@@ -59,7 +63,9 @@ def parse_digest(text: str, what: str) -> Digest:
     except ValueError:
         digest = b""
     if len(digest) != 32:
-        raise InvalidArgument(f"{text!r} is not a valid {what} id: give all 64 hexadecimal digits")
+        raise InvalidArgument(
+            Message.of("{text!r} is not a valid {what} id: give all 64 hexadecimal digits", text=text, what=what)
+        )
     return Digest(digest)
 
 
@@ -69,4 +75,6 @@ def parse_operation(text: str) -> Operation:
         return Operation[text.upper()]
     except KeyError as error:
         known = ", ".join(operation.name.lower() for operation in Operation)
-        raise InvalidArgument(f"{text!r} is not an operation; choose one of: {known}") from error
+        raise InvalidArgument(
+            Message.of("{text!r} is not an operation; choose one of: {known}", text=text, known=known)
+        ) from error

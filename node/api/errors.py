@@ -69,9 +69,9 @@ class NotAccepted(OperatorError):
                 code=outcome.code,
             )
         else:
-            message = (
-                f"transaction {outcome.transaction.hex()} is not in a block yet; "
-                "it may still be included: check with `lepton chain tx`"
+            message = Message.of(
+                "transaction {id} is not in a block yet; it may still be included: check with `lepton chain tx`",
+                id=outcome.transaction.hex(),
             )
         super().__init__(message)
         self.outcome = outcome

@@ -189,7 +189,7 @@ class Session:
             if candidate.exists():
                 return candidate
         where = "" if path.is_absolute() else " in the working directory or the member's folder"
-        raise InvalidArgument(f"cannot read {path}: there is no such file{where}")
+        raise InvalidArgument(Message.of("cannot read {path}: there is no such file{where}", path=path, where=where))
 
     async def submit(self, contract: str, method: str, call: Any) -> Outcome:
         """Submit a contract call and wait for its block. Raises `NotAccepted` or another `OperatorError`."""
@@ -301,7 +301,13 @@ class Session:
         """Return the voting members. Raises `InvalidArgument` unless all of `orgs` are among them."""
         members = [entry["org"] for entry in (await self.client.query(topics.MEMBERSHIP))["members"] if entry["votes"]]
         if unknown := sorted(set(orgs) - set(members)):
-            raise InvalidArgument(f"{unknown[0]} is not a member of this network; its members are {', '.join(members)}")
+            raise InvalidArgument(
+                Message.of(
+                    "{org} is not a member of this network; its members are {members}",
+                    org=unknown[0],
+                    members=", ".join(members),
+                )
+            )
         return members
 
     async def data_set(self, name: str) -> DataSet:
@@ -327,7 +333,9 @@ class Session:
         matches = await self.lookup(topics.IDS, kind=what, begin=text)
         if len(matches) != 1:
             plural = f"{what[:-1]}ies" if what.endswith("y") else f"{what}s"
-            problem = f"no {what} begins" if not matches else f"{len(matches)} {plural} begin"
+            problem = Message.of("no {what} begins", what=what)
+            if matches:
+                problem = Message.of("{count} {plural} begin", count=len(matches), plural=plural)
             raise InvalidArgument(
                 Message.of(
                     "{problem} with {text!r}; to list them: {listed_by}",
@@ -348,7 +356,9 @@ def accepted(outcome: Outcome) -> Outcome:
 
 async def warn_if_slow[T](outcome: Awaitable[T], say: Callable[[str], None], after_s: float = NOTICE_AFTER_S) -> T:
     """Await a transaction's outcome, and warn through `say` if it takes longer than `after_s`."""
-    message = "the transaction is not in a block yet; still waiting. To see which members are missing: lepton doctor"
+    message = Message.of(
+        "the transaction is not in a block yet; still waiting. To see which members are missing: lepton doctor"
+    )
     notice = asyncio.get_running_loop().call_later(after_s, lambda: say(message))
     try:
         return await outcome

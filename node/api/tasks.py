@@ -419,7 +419,9 @@ class Tasks:
         store = self._task_store
         content = repr([(held.start, digest_of(store.held_result(held))) for held in ranges])
         terms = (("results", f"{counted(len(ranges), 'result')}, listed with the held results"),)
-        decision = Decision(kind="task", subject=id_, title=f"results of task {id_[:8]}", terms=terms, content=content)
+        decision = Decision(
+            kind="task", subject=id_, title=Message.of("results of task {id}", id=id_[:8]), terms=terms, content=content
+        )
         sign_off = SignOff(Folder(self._session.folder), self._session.settings.approvals.people)
         if (pending := sign(sign_off, decision)) is not None:
             return pending

@@ -56,7 +56,9 @@ def self_check(status: Status, *, with_details: bool) -> list[Need]:
     findings = status.get("findings", ())
     if findings and not with_details:
         return [Need("The self-check has found a problem. This member's operator can see it.", {})]
-    return [Need("Self-check: {trouble}", {"trouble": describe_finding(finding)}) for finding in findings]
+    # The advice is a command line, which only the operator can run.
+    text = "Self-check: {trouble}. For the fix, the operator can run lepton doctor on the server."
+    return [Need(text, {"trouble": finding["says"]}) for finding in findings]
 
 
 def describe_finding(finding: HealthFinding) -> str:

@@ -22,8 +22,9 @@ from node.app.folder.users import READ_ONLY_ROLES, Account, Users
 from node.app.operations.roles import ROLES, Role, Subject
 from node.app.operations.statistics import QUERIES
 from node.app.operations.table import OPERATIONS
+from node.app.text.words import word
 from node.base.errors import ExplainedError
-from node.base.messages import edited
+from node.base.messages import Message, edited
 from node.edge.rpc import Outcome
 from node.web.approvals import usable_data_sets
 from node.web.staging import PREFIX as STAGING_PREFIX
@@ -114,10 +115,10 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
     user, member, checked = require_role(request, action), request.app.state.member, dict(arguments or {})
     for name, needed in OPERATIONS[action].restricted_arguments().items():
         if checked.get(name) and not user.may(needed):
-            raise Forbidden(f"Only an admin may use the option {name.replace('_', '-')}.")
+            raise Forbidden(Message.of("Only an admin may use the option {option}.", option=name.replace("_", "-")))
     if not user.may("server.files"):
         if checked.get("file") is not None and not isinstance(checked["file"], Path):
-            raise Forbidden("Upload the file. Only an admin may name a file on the server.")
+            raise Forbidden(Message.of("Upload the file. Only an admin may name a file on the server."))
         if "which" in checked:
             # For an admin, this may also be a program's path.
             checked["which"] = (await member.jobs.get(str(checked["which"])))["id"]
@@ -146,8 +147,12 @@ async def _require_assigned(member: Member, user: User, subject: Subject, given:
     if assignment not in user.studies:
         kind = {"model": "job", "query": "study"}.get(subject, subject)
         raise Forbidden(
-            f"You are not assigned to this {kind}. An admin can run: lepton user assign {user.name} --{kind} "
-            f"{assignment[:8]}"
+            Message.of(
+                "You are not assigned to this {kind}. An admin can run: lepton user assign {user} --{kind} {id}",
+                kind=kind,
+                user=user.name,
+                id=assignment[:8],
+            )
         )
     return argument
 
@@ -185,8 +190,10 @@ def _redact_paths(folder: Path, text: str) -> str:
 
 
 def _needed(action: str) -> str:
-    roles = [role for role in ROLES if allows((role,), action, is_assigned=True)]
-    return f"This needs the role {' or '.join(roles)}. Nothing was changed." if roles else "Nobody may do this."
+    roles = [word(role) for role in ROLES if allows((role,), action, is_assigned=True)]
+    if not roles:
+        return Message.of("Nobody may do this.")
+    return Message.of("This needs the role {roles}. Nothing was changed.", roles=Message(word(" or ")).join(roles))
 
 
 async def _resolve(member: Member, subject: Subject, given: str) -> tuple[str, str]:
@@ -214,8 +221,11 @@ async def _default(request: Request, action: str, subject: Subject) -> str:
     own = [study for study in listed if await first_version(study, member.studies.get) in user.studies]
     if not own:
         raise Forbidden(
-            f"You are assigned to no study. Propose one, or ask an admin to run: lepton user assign {user.name} "
-            "--study ID"
+            Message.of(
+                "You are assigned to no study. Propose one, or ask an admin to run: lepton user assign {user} "
+                "--study ID",
+                user=user.name,
+            )
         )
     choose = study_to_query if action in (*QUERIES, "stats.repeat") else current_study
     return choose(own, (await member.status())["org"])

@@ -50,7 +50,7 @@ def approve(session: Session, prefix: str) -> Outcome:
             raise InvalidArgument(
                 Message.of("this task was listed without the versions of its data; ask its user to run it again")
             )
-        title = f"task {submission['name']} of {submission['user']}"
+        title = Message.of("task {name} of {user}", name=submission["name"], user=submission["user"])
         decision = Decision(kind="submission", subject=id_, title=title, terms=tuple(submission_rows(submission)))
         sign_off = SignOff(folder, session.settings.approvals.people)
         findings = [*_other_purposes(session, submission), *outdated_findings(session, submission["own_data"])]

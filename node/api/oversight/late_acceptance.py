@@ -11,6 +11,7 @@ from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.first_approvals import Decision
 from node.app.folder.settings import Folder
 from node.base.findings.acceptance import ACCEPTED, require_accepted
+from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Kind, Name
 from node.edge.rpc import Outcome
@@ -30,7 +31,7 @@ def accept_findings(session: Session, permit_id: str) -> Outcome:
         raise InvalidArgument(f"no finding holds back the updates of job {permit_id[:12]}")
     require_accepted(findings)
     sign_off = SignOff(folder, session.settings.approvals.people)
-    title = f"findings of {titled('job', job, permit.title)}"
+    title = Message.of("findings of {job}", job=titled("job", job, permit.title))
     decision = Decision(kind="acceptance", subject=permit_id, title=title)
     if (pending := sign(sign_off, decision, findings)) is not None:
         return pending

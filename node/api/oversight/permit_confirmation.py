@@ -140,7 +140,7 @@ def prepare(
     rows += [("effect", note) for note in notes]
     if version is None:
         rows.append(("before you confirm", _ADVICE.get(permit.name.kind, _OTHER_ADVICE)))
-    title = f"confirmation of {label_of(permit.name)}"
+    title = Message.of("confirmation of {permit}", permit=label_of(permit.name))
     arguments = {"version": version}
     decision = Decision(
         kind="permit", subject=permit.name.id, title=title, terms=tuple(rows), content=content, arguments=arguments

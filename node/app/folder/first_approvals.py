@@ -29,7 +29,7 @@ class Decision(BaseModel, frozen=True):
     """Such as `job`, `resume`, `authorization` or `permit`."""
     subject: str
     """The id of the job, study, query, request, agreement or task, or else the names that the decision concerns."""
-    title: str
+    title: _Message
     terms: tuple[tuple[str, _Message], ...] = ()
     """The data and the options, as labels and texts. They may quote the data."""
     content: str = ""
@@ -66,7 +66,7 @@ class FirstApproval(BaseModel, frozen=True):
     decision: Decision
     person: str
     """A user's name, or `SERVER`."""
-    name: str
+    name: _Message
     """What others see of the person."""
     time_ms: int
     comment: str

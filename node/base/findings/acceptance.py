@@ -129,8 +129,8 @@ def _require_valid(acceptance: str) -> None:
     if declaration is None:
         acceptable = [name for name, other in DECLARATIONS.items() if other.outcome is Outcome.STOPS]
         advice = "".join(f"; did you mean {name}?" for name in get_close_matches(code, acceptable, n=1))
-        raise FindingError(f"there is no finding {code!r} to accept{advice}")
+        raise FindingError(Message.of("there is no finding {code!r} to accept{advice}", code=code, advice=advice))
     if declaration.outcome is not Outcome.STOPS:
-        raise FindingError(f"{code} cannot be accepted. {declaration.summary}")
+        raise FindingError(Message.of("{code} cannot be accepted. {summary}", code=code, summary=declaration.summary))
     if separator and not declaration.subject:
-        raise FindingError(f"{code} does not concern one column; accept it by its code alone")
+        raise FindingError(Message.of("{code} does not concern one column; accept it by its code alone", code=code))

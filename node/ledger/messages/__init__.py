@@ -12,6 +12,7 @@ from node.base.messages import SENTENCE, Message
 from node.ledger.messages.compute import COMPUTE_MESSAGES
 from node.ledger.messages.data import DATA_MESSAGES
 from node.ledger.messages.membership import MEMBERSHIP_MESSAGES
+from node.ledger.messages.unchanged import UNCHANGED
 
 MESSAGES = {**DATA_MESSAGES, **MEMBERSHIP_MESSAGES, **COMPUTE_MESSAGES}
 """Contract, then error code, then the reason as in the receipt and its message. `{name}` stands for a value."""
@@ -21,10 +22,13 @@ _DATA_PREFIX = r"(?P<data_prefix>(?:\S+/\S+: )?)"
 
 
 def refusal_message(contract: str, code: str, reason: str) -> str:
-    """The message to show for a contract's refusal, or `reason` itself if the table has none."""
-    for template, message in MESSAGES.get(contract, {}).get(code, {}).items():
+    """The `Message` to show for a contract's refusal. Its text is `reason` unless the table rewords that."""
+    if not reason:
+        return reason
+    reworded = MESSAGES.get(contract, {}).get(code, {})
+    for template in (*reworded, *UNCHANGED):
         if match := _pattern(template).fullmatch(reason):
-            return Message(match["data_prefix"], Message.of(message, **match.groupdict()))
+            return Message(match["data_prefix"], Message.of(reworded.get(template, template), **match.groupdict()))
     return Message(reason, name=SENTENCE)
 
 

@@ -10,6 +10,7 @@ import pytest
 import node.ledger
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.messages import MESSAGES, refusal_message
+from node.ledger.messages.unchanged import UNCHANGED
 
 LEDGER = Path(node.ledger.__file__).parent
 FIELD = re.compile(r"{(\w+)}")
@@ -69,6 +70,14 @@ def test_every_reason_finds_its_own_message_and_keeps_its_values():
         values = {name: f"<{name}>" for name in FIELD.findall(template)}
         assert set(FIELD.findall(message)) == set(values), template
         assert refusal_message(contract, code, template.format_map(values)) == message.format_map(values)
+
+
+def test_every_unchanged_reason_begins_like_one_in_a_contract():
+    reasons = [FIELD.sub("{}", reason or "") for contract in CONTRACTS for _, reason in refusals_of(contract)]
+    # A contract may build the end of a reason elsewhere.
+    beginnings = tuple(reason.rstrip("{} ") for reason in reasons if len(reason) > 20)
+
+    assert [text for text in UNCHANGED if not FIELD.sub("{}", text).startswith(beginnings)] == []
 
 
 def test_the_reasons_of_one_code_stay_distinct():

@@ -98,9 +98,10 @@ def test_every_text_is_translated_with_the_same_facts(language):
     assert not other
 
 
+@pytest.mark.parametrize("language", LANGUAGES)
 @pytest.mark.parametrize("kind", ["texts", "messages"])
-def test_only_one_file_translates_each_text(kind):
-    files = CATALOGUES.glob(f"zh/{kind}/*.json")
+def test_only_one_file_translates_each_text(language, kind):
+    files = CATALOGUES.glob(f"{language}/{kind}/*.json")
     keys = Counter(key for file in files for key, _ in json.loads(file.read_text("utf-8"), object_pairs_hook=list))
 
     assert [key for key, count in keys.items() if count > 1] == []

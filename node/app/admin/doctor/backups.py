@@ -9,6 +9,7 @@ from node.app.folder.backups import read_last_backup
 from node.app.folder.settings import FOLDER_TAG, Folder, Settings
 from node.app.text.timestamps import DAY_MS
 from node.app.text.units import counted
+from node.base.messages import Message
 
 
 def read_backups(folder: Folder, settings: Settings) -> BackupInfo:
@@ -31,16 +32,20 @@ def backup_age(snapshot: Snapshot) -> Iterator[Finding]:
     advice = f"run: {snapshot.lepton} backup FILE, and check the timer: see docs/operations.md#schedule-backups"
     if backups.last_ms is None:
         if backups.since_ms is not None and snapshot.now_ms - backups.since_ms > limit_ms:
-            yield Finding("backups", Severity.WARNING, "no sound backup is recorded", advice)
+            yield Finding("backups", Severity.WARNING, Message.of("no sound backup is recorded"), advice)
         return
     age_ms = snapshot.now_ms - backups.last_ms
     if backups.unsaved_keys:
-        message = f"the last sound backup lacks some of this member's keys: {', '.join(backups.unsaved_keys)}"
+        message = Message.of(
+            "the last sound backup lacks some of this member's keys: {keys}", keys=", ".join(backups.unsaved_keys)
+        )
         yield Finding("backups", Severity.WARNING, message, f"run: {snapshot.lepton} backup FILE")
     elif age_ms > limit_ms:
-        message = f"the last sound backup is more than {counted(backups.warn_days, 'day')} old"
+        message = Message.of("the last sound backup is more than {days} old", days=counted(backups.warn_days, "day"))
         yield Finding("backups", Severity.WARNING, message, advice)
     elif age_ms < -DAY_MS:
-        yield Finding("backups", Severity.WARNING, "the last backup has a future date, so its age is unknown", advice)
+        yield Finding(
+            "backups", Severity.WARNING, Message.of("the last backup has a future date, so its age is unknown"), advice
+        )
     else:
         yield Finding("backups", Severity.OK, f"the last sound backup is {max(age_ms, 0) / DAY_MS:.1f} days old")

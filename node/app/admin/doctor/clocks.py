@@ -7,6 +7,7 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.timestamps import iso
 from node.app.text.units import counted
+from node.base.messages import Message
 
 CLOCK_MS_OFF = 1_000
 OWN_CLOCK_ADVICE = "first synchronize this machine's clock: see area 'clocks'"
@@ -33,7 +34,11 @@ def clocks(snapshot: Snapshot) -> Iterator[Finding]:
     if behind_ms := own_clock_behind_ms(snapshot):
         offset = f"{abs(behind_ms):,.0f} ms {'behind' if behind_ms > 0 else 'ahead of'}"
         severity = Severity.PROBLEM if rejects_proposals(snapshot) else Severity.WARNING
-        message = f"this machine's clock is {offset} most peers'; beyond {tolerance_ms:,} ms its blocks are rejected"
+        message = Message.of(
+            "this machine's clock is {offset} most peers'; beyond {tolerance_ms:,} ms its blocks are rejected",
+            offset=offset,
+            tolerance_ms=tolerance_ms,
+        )
         yield Finding("clocks", severity, message, "synchronize the clock with NTP")
         return
     offsets_ms = {org: ms for org, ms in ahead.items() if abs(ms) > CLOCK_MS_OFF}
@@ -41,11 +46,18 @@ def clocks(snapshot: Snapshot) -> Iterator[Finding]:
     for org, ms in sorted(offsets_ms.items()):
         severity = Severity.WARNING if abs(ms) > tolerance_ms / 2 else Severity.NOTE
         if is_confirmed:
-            message = f"the clock of {org} is {abs(ms):,} ms {'ahead' if ms > 0 else 'behind'}"
+            message = Message.of(
+                "the clock of {org} is {offset_ms:,} ms {direction}",
+                org=org,
+                offset_ms=abs(ms),
+                direction="ahead" if ms > 0 else "behind",
+            )
             advice = f"ask the operator of {org} to synchronize its clock with NTP"
         else:
             offset = f"{abs(ms):,} ms {'behind' if ms > 0 else 'ahead of'}"
-            message = f"this machine's clock is {offset} that of {org}; either may be wrong"
+            message = Message.of(
+                "this machine's clock is {offset} that of {org}; either may be wrong", offset=offset, org=org
+            )
             advice = f"check that this clock is synchronized with NTP; if it is, tell the operator of {org}"
         yield Finding("clocks", severity, message, advice)
     if not offsets_ms:
@@ -63,9 +75,11 @@ def ledger_ahead(snapshot: Snapshot) -> Iterator[Finding]:
     allowed_ms = CLOCK_MS_OFF if snapshot.daemon is None else 2 * _tolerance_ms(snapshot)
     if ahead_ms <= allowed_ms:
         return
-    message = (
-        f"the ledger is ahead: this machine's clock is at least {ahead_ms / 1000:,.0f} s behind the last block, "
-        f"which is dated {iso(head_ms)}"
+    message = Message.of(
+        "the ledger is ahead: this machine's clock is at least {seconds:,.0f} s behind the last block, which "
+        "is dated {time}",
+        seconds=ahead_ms / 1000,
+        time=iso(head_ms),
     )
     advice = (
         "synchronize the clock with NTP. If it is right, wait until that time, or reset the ledger's time with the "

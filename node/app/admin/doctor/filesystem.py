@@ -7,6 +7,7 @@ import psutil
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
+from node.base.messages import Message
 
 NETWORK_FILESYSTEMS = frozenset(
     {"nfs", "nfs4", "cifs", "smb3", "smbfs", "afpfs", "afs", "9p", "webdav", "davfs", "sshfs"}
@@ -33,8 +34,11 @@ def network_filesystem(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding(
             "disk",
             Severity.WARNING,
-            f"the member's folder is on a network file system ({snapshot.disk.filesystem}), "
-            "where SQLite's write-ahead log can corrupt the ledger",
+            Message.of(
+                "the member's folder is on a network file system ({filesystem}), where SQLite's write-ahead log "
+                "can corrupt the ledger",
+                filesystem=snapshot.disk.filesystem,
+            ),
             "stop the daemon and move the folder to a local disk or block volume. "
             f"Data sets can stay on the share: {snapshot.lepton} data add --place FOLDER",
         )

@@ -10,6 +10,7 @@ from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.timestamps import DAY_MS
 from node.app.text.units import counted
+from node.base.messages import Message
 
 FREE_BYTES_LOW = 2 << 30
 FREE_BYTES_MIN = 200 << 20
@@ -40,11 +41,13 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
                 f"join a network: {snapshot.lepton} network join INVITE; "
                 f"or install its genesis file: {snapshot.lepton} network install GENESIS"
             )
-        yield Finding("folder", Severity.PROBLEM, f"{name} is missing", advice)
+        yield Finding("folder", Severity.PROBLEM, Message.of("{name} is missing", name=name), advice)
     for name in snapshot.folder.exposed:
         has_findings = True
         advice = f"chmod 600 {name}; if it may have been read, rotate the key: {snapshot.lepton} keys rotate KEY --now"
-        yield Finding("folder", Severity.PROBLEM, f"other users of this machine can read {name}", advice)
+        yield Finding(
+            "folder", Severity.PROBLEM, Message.of("other users of this machine can read {name}", name=name), advice
+        )
     for error in snapshot.folder.newer:
         has_findings = True
         advice = (
@@ -61,8 +64,10 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding(
             "folder",
             Severity.WARNING,
-            "the vote log is missing (votes.log): after a start without it, this member abstains until there is no "
-            "risk of contradicting its earlier votes",
+            Message.of(
+                "the vote log is missing (votes.log): after a start without it, this member abstains until there "
+                "is no risk of contradicting its earlier votes"
+            ),
             "start the daemon, or restart it if it is voting, and keep it connected to its peers; it resumes voting "
             f"automatically. For a network of three or fewer, see: {snapshot.lepton} recover --help",
         )
@@ -73,7 +78,11 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
 def daemon(snapshot: Snapshot) -> Iterator[Finding]:
     """Whether the daemon is running and responding."""
     if snapshot.daemon is not None:
-        message = f"running version {snapshot.daemon.version}, using {snapshot.daemon.memory_mb:.0f} MB of memory"
+        message = Message.of(
+            "running version {version}, using {memory_mb:.0f} MB of memory",
+            version=snapshot.daemon.version,
+            memory_mb=snapshot.daemon.memory_mb,
+        )
         # A job needs several times the size of its model.
         if snapshot.daemon.memory_mb > MEMORY_MB_HIGH and not snapshot.daemon.is_training:
             advice = "restart it when the network is idle, and report the memory use as a bug"
@@ -87,7 +96,12 @@ def daemon(snapshot: Snapshot) -> Iterator[Finding]:
             advice = "report it as a bug, with the traceback from the log, and restart the daemon"
             if snapshot.damage:
                 advice = "first repair the damaged files, which may have caused it; then restart the daemon"
-            yield Finding("daemon", Severity.PROBLEM, f"unexpected error in {component}: {error}", advice)
+            yield Finding(
+                "daemon",
+                Severity.PROBLEM,
+                Message.of("unexpected error in {component}: {error}", component=component, error=error),
+                advice,
+            )
     elif snapshot.daemon_failure is not None:
         advice = (
             "if it was just started, wait a few seconds; otherwise check its log, then resume it if it is suspended "
@@ -110,20 +124,21 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
         return  # The ledger is out of date, and the area `admission` says why.
     if ledger.standing is None:
         advice = f"start the daemon, which waits for the members' votes: {snapshot.lepton} run"
-        yield Finding("keys", Severity.PROBLEM, f"{snapshot.org} is not on the ledger", advice)
+        yield Finding("keys", Severity.PROBLEM, Message.of("{org} is not on the ledger", org=snapshot.org), advice)
         return
     for name in ledger.revoked:
         yield Finding(
             "keys",
             Severity.PROBLEM,
-            f"the members have revoked {_REVOCATION_EFFECTS[name]}",
+            Message.of("the members have revoked {effect}", effect=_REVOCATION_EFFECTS[name]),
             rotation_advice(snapshot, ledger.revoked),
         )
     if ledger.contradiction is not None and snapshot.now_ms - ledger.contradiction[1] < DAY_MS:
-        message = (
-            "the ledger has proof that this member signed two conflicting messages for height "
-            f"{ledger.contradiction[0]}: either a second daemon is running on a copy of its folder, or votes.log was "
-            "restored from a backup"
+        message = Message.of(
+            "the ledger has proof that this member signed two conflicting messages for height {height}: "
+            "either a second daemon is running on a copy of its folder, or votes.log was restored from a "
+            "backup",
+            height=ledger.contradiction[0],
         )
         advice = (
             "shut down the second daemon permanently; if there is none and votes.log was not restored, the node key "
@@ -133,19 +148,27 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
         severity = Severity.PROBLEM if ledger.standing in OUTSIDE else Severity.WARNING
         yield Finding("keys", severity, message, advice)
     if ledger.stored_keys:
-        message = f"new keys are stored, but not active: {', '.join(ledger.stored_keys)}"
+        message = Message.of("new keys are stored, but not active: {keys}", keys=", ".join(ledger.stored_keys))
         yield Finding("keys", Severity.WARNING, message, f"back up the folder, then: {snapshot.lepton} keys activate")
     sequence = ledger.card_sequence or 0
     if card.sequence > sequence:
         yield Finding(
             "keys",
             Severity.WARNING,
-            f"the folder's card has sequence number {card.sequence}, but the newest on the ledger is {sequence}",
+            Message.of(
+                "the folder's card has sequence number {number}, but the newest on the ledger is {sequence}",
+                number=card.sequence,
+                sequence=sequence,
+            ),
             "after lepton keys reset, wait for the members' vote, and for this member to catch up; "
             "otherwise send this folder's card.json to any member, who runs: lepton keys present FILE",
         )
     elif card.sequence < sequence:
-        message = f"the folder's card has sequence number {card.sequence}, but the newest on the ledger is {sequence}"
+        message = Message.of(
+            "the folder's card has sequence number {number}, but the newest on the ledger is {sequence}",
+            number=card.sequence,
+            sequence=sequence,
+        )
         if _has_current_keys(snapshot):
             # Another member published it, or the folder is a backup from before `lepton keys activate`.
             advice = "nothing to do: the folder has the keys, and the daemon will write the card at its next start"
@@ -159,10 +182,12 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
             f"restore the key file to keys/, then: {snapshot.lepton} keys take. If it is lost, see {LOST_KEYS}"
         )
         if ledger.node_key is not None and ledger.node_key not in snapshot.daemon.held.get("node", ()):
-            message = f"the daemon has not loaded the active node key ({ledger.node_key[:16]}), so it cannot vote"
+            message = Message.of(
+                "the daemon has not loaded the active node key ({key}), so it cannot vote", key=ledger.node_key[:16]
+            )
             yield Finding("keys", Severity.PROBLEM, message, reload_advice)
         if ledger.certificates and not set(ledger.certificates) & set(snapshot.daemon.held.get("tls", ())):
-            message = "the daemon has none of the TLS certificates that its peers accept"
+            message = Message.of("the daemon has none of the TLS certificates that its peers accept")
             yield Finding("keys", Severity.PROBLEM, message, reload_advice)
     yield from _certificate_expiry(snapshot)
 
@@ -206,28 +231,35 @@ def _certificate_expiry(snapshot: Snapshot) -> Iterator[Finding]:
 def disk(snapshot: Snapshot) -> Iterator[Finding]:
     """Free space, database growth and fsync latency."""
     disk = snapshot.disk
-    free = f"{filesize.decimal(disk.free_bytes)} free"
+    free = Message.of("{size} free", size=filesize.decimal(disk.free_bytes))
     per_block = disk.database_bytes / disk.blocks if disk.blocks else 0.0
     per_day = per_block * disk.blocks_per_day if disk.blocks >= FORECAST_BLOCKS_MIN else 0.0
     days = disk.free_bytes / per_day if per_day else None
     growth = (
-        f"; the database uses {filesize.decimal(disk.database_bytes)}, {per_block:,.0f} bytes per block"
+        Message.of(
+            "; the database uses {size}, {per_block:,.0f} bytes per block",
+            size=filesize.decimal(disk.database_bytes),
+            per_block=per_block,
+        )
         if per_block
         else ""
     )
     if disk.failure is not None:
         advice = "free some space or repair the disk, then start the daemon again. No blocks or votes are lost"
-        yield Finding("disk", Severity.PROBLEM, f"cannot write to the disk ({disk.failure}); {free}", advice)
-    elif disk.free_bytes < FREE_BYTES_MIN:
         yield Finding(
-            "disk", Severity.PROBLEM, f"{free}{growth}", "free some space: the daemon stops if the disk is full"
+            "disk",
+            Severity.PROBLEM,
+            Message.of("cannot write to the disk ({failure}); {free}", failure=disk.failure, free=free),
+            advice,
         )
+    elif disk.free_bytes < FREE_BYTES_MIN:
+        yield Finding("disk", Severity.PROBLEM, free + growth, "free some space: the daemon stops if the disk is full")
     elif disk.free_bytes < FREE_BYTES_LOW or (days is not None and days < FREE_DAYS_LOW):
-        time_left = "" if days is None else f", enough for {counted(round(days), 'day')}"
+        time_left = "" if days is None else Message.of(", enough for {days}", days=counted(round(days), "day"))
         advice = f"free some space soon, or stop the daemon and prune: {snapshot.lepton} chain prune --keep 10000"
-        yield Finding("disk", Severity.WARNING, f"{free}{time_left}{growth}", advice)
+        yield Finding("disk", Severity.WARNING, free + time_left + growth, advice)
     else:
-        yield Finding("disk", Severity.OK, f"{free}{growth}")
+        yield Finding("disk", Severity.OK, free + growth)
     if disk.write_ms is not None:
         message = f"a synced write of 4 KiB takes {disk.write_ms:.1f} ms"
         if disk.write_ms > WRITE_MS_SLOW:

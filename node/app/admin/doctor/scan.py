@@ -11,6 +11,7 @@ from pathlib import Path
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.registry import Store
 from node.app.admin.integrity.stores import Damage, Part, Stores, find_damage
+from node.base.messages import Message
 
 DAMAGED_PER_AREA_MAX = 20
 """A lost disk would otherwise give one finding for each chunk."""
@@ -68,7 +69,11 @@ def _damage_of(part: Part) -> list[Damage]:
     try:
         return find_damage([part])
     except OSError as error:
-        return [Damage(Path(error.filename or ""), f"cannot verify a stored file: {error}", _CHECK_DISK)]
+        return [
+            Damage(
+                Path(error.filename or ""), Message.of("cannot verify a stored file: {error}", error=error), _CHECK_DISK
+            )
+        ]
 
 
 def _verify_listing(check: Store, stores: Stores) -> Iterator[Damage]:
@@ -77,4 +82,4 @@ def _verify_listing(check: Store, stores: Stores) -> Iterator[Damage]:
             pass
     except OSError as error:
         path = Path(error.filename or stores.folder.root)
-        yield Damage(path, f"cannot list the stored files: {error}", _CHECK_DISK)
+        yield Damage(path, Message.of("cannot list the stored files: {error}", error=error), _CHECK_DISK)

@@ -5,14 +5,16 @@ from collections.abc import Iterator
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.admin.integrity.ledger import repair_advice
+from node.base.messages import Message
 
 
 def divergence(snapshot: Snapshot) -> Iterator[Finding]:
     """The daemon has computed another result than a quorum has certified."""
     if snapshot.daemon is not None and snapshot.daemon.diverged_at is not None:
-        message = (
-            f"this member cannot reproduce block {snapshot.daemon.diverged_at}, although a quorum has certified it: "
-            "the state in its ledger.sqlite is wrong, and its peers are not at fault"
+        message = Message.of(
+            "this member cannot reproduce block {height}, although a quorum has certified it: the state in "
+            "its ledger.sqlite is wrong, and its peers are not at fault",
+            height=snapshot.daemon.diverged_at,
         )
         yield Finding("ledger", Severity.PROBLEM, message, repair_advice(snapshot.lepton))
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.timestamps import iso
+from node.base.messages import Message
 from node.core.consensus.dates import GAP_DAYS_MAX, needs_confirmation
 
 
@@ -12,7 +13,10 @@ def failed_renewal(snapshot: Snapshot) -> Iterator[Finding]:
     """The daemon has tried to renew its certificate."""
     if snapshot.daemon is None or snapshot.daemon.renewal_failure is None:
         return
-    message = f"the TLS certificate is due for renewal, which the daemon cannot do: {snapshot.daemon.renewal_failure}"
+    message = Message.of(
+        "the TLS certificate is due for renewal, which the daemon cannot do: {failure}",
+        failure=snapshot.daemon.renewal_failure,
+    )
     yield Finding("keys", Severity.WARNING, message, f"renew it: {snapshot.lepton} keys rotate tls")
 
 
@@ -20,7 +24,7 @@ def twin(snapshot: Snapshot) -> Iterator[Finding]:
     """The daemon has seen a new vote with its key that it didn't sign."""
     if not snapshot.has_twin:
         return
-    message = "another daemon has voted with this member's key, so this one neither votes nor uses data"
+    message = Message.of("another daemon has voted with this member's key, so this one neither votes nor uses data")
     advice = (
         f"stop one of the two for good. If this one stays, run: {snapshot.lepton} recover --twin-stopped. "
         "If you know of no other, the key was stolen: see docs/members.md#a-key-was-stolen"
@@ -36,9 +40,10 @@ def unconfirmed_date(snapshot: Snapshot) -> Iterator[Finding]:
         return
     if not needs_confirmation(snapshot.now_ms, parent_ms=ledger.head_time_ms, confirmed_ms=snapshot.confirmed_ms):
         return
-    message = (
-        f"this machine's clock is more than {GAP_DAYS_MAX} days after the last block ({iso(ledger.head_time_ms)}), "
-        "so this member signs no block"
+    message = Message.of(
+        "this machine's clock is more than {days} days after the last block ({time}), so this member signs no block",
+        days=GAP_DAYS_MAX,
+        time=iso(ledger.head_time_ms),
     )
     advice = f"correct the clock. If it is right, confirm today's date: {snapshot.lepton} recover --date YYYY-MM-DD"
     yield Finding("clocks", Severity.PROBLEM, message, advice)

@@ -22,6 +22,7 @@ from node.app.admin.doctor.scan import Scan, parts_of
 from node.app.admin.integrity.stores import STATE_ERRORS, Part, Stores
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of
+from node.base.messages import Message
 from node.base.threads import run_in_thread
 from node.edge.rpc import shapes
 from node.edge.storage import KeyName, MemberKeys
@@ -180,7 +181,9 @@ class SelfCheck(Capability):
 
 
 def _unfinished(error: Exception) -> Finding:
-    return Finding("daemon", Severity.PROBLEM, f"the self-check cannot finish: {error}", _UNFINISHED_ADVICE)
+    return Finding(
+        "daemon", Severity.PROBLEM, Message.of("the self-check cannot finish: {error}", error=error), _UNFINISHED_ADVICE
+    )
 
 
 def _measure(work: Callable[[], None]) -> Cost:

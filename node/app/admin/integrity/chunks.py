@@ -7,6 +7,7 @@ from pathlib import Path
 
 from node.app.admin.integrity.stores import STATE_ERRORS, Damage, Part, Stores, describe_failure
 from node.app.folder.stored_ledger import stored_ledger
+from node.base.messages import Message
 from node.base.types import Digest
 from node.edge.vault import ChunkStorage
 from node.edge.vault.chunks import chunks_root, is_chunk, sealed_bytes_max, split_digests
@@ -41,7 +42,11 @@ class Chunks:
         except OSError as error:
             failure = describe_failure(path, error)
         if self.record.exists():
-            yield Damage(path, f"{failure}: it is chunk {index} of {self.what}", self.advice)
+            yield Damage(
+                path,
+                Message.of("{failure}: it is chunk {index} of {what}", failure=failure, index=index, what=self.what),
+                self.advice,
+            )
 
 
 def read_digests(chunk_list: Path) -> tuple[Digest, ...]:

@@ -8,6 +8,7 @@ from contextlib import closing
 from functools import partial
 
 from node.app.admin.integrity.stores import STATE_ERRORS, Damage, Part, Stores
+from node.base.messages import Message
 from node.edge.storage import SqliteReader
 from node.ledger import system
 from node.ledger.pruned import verify_heights, verify_state
@@ -46,10 +47,12 @@ def _verify(stores: Stores, verify: Callable[[SqliteReader], None]) -> Iterator[
         # A stopped member needs no ledger: it fetches one when it starts.
         if stores.loaded:
             advice = "restart the daemon, which fetches it again. Without other members, restore a backup"
-            yield Damage(path, f"{path} is missing", advice)
+            yield Damage(path, Message.of("{path} is missing", path=path), advice)
         return
     try:
         with closing(SqliteReader(path, frozen=True)) as reader:
             verify(reader)
     except STATE_ERRORS as error:
-        yield Damage(path, f"{path} is damaged: {error}", repair_advice(stores.lepton))
+        yield Damage(
+            path, Message.of("{path} is damaged: {error}", path=path, error=error), repair_advice(stores.lepton)
+        )

@@ -11,6 +11,7 @@ from node.app.admin.integrity.stores import FROM_BACKUP, STATE_ERRORS, Damage, P
 from node.app.consent.entries.purges import is_purged
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.stored_ledger import stored_ledger
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.engine.training.files import OPTIMIZER_SUFFIX, model_path, stored_rounds, tombstone
@@ -57,12 +58,12 @@ def _verify_model(stores: Stores, job: JobView, number: int, digest: Digest) -> 
     is_result = job.result is not None and job.result.training_round == number
     try:
         if _sha256(path) != digest:
-            yield Damage(path, f"{path} does not match its digest on the ledger", advice)
+            yield Damage(path, Message.of("{path} does not match its digest on the ledger", path=path), advice)
         elif is_result and job.options.server_optimizer is not None:
             yield from _verify_optimizer(path, advice)
     except FileNotFoundError:
         if is_result and _should_have_result(stores, job, path):
-            yield Damage(path, f"{path} is missing: it is a job's result", advice)
+            yield Damage(path, Message.of("{path} is missing: it is a job's result", path=path), advice)
     except OSError as error:
         yield Damage(path, describe_failure(path, error), advice)
 
@@ -71,7 +72,7 @@ def _verify_optimizer(model: Path, advice: str) -> Iterator[Damage]:
     path = model.with_suffix(OPTIMIZER_SUFFIX)
     with suppress(FileNotFoundError, LearnerError), model.open("rb") as file:
         if optimizer_digest(file.read(HEADER_BYTES_MAX)) not in (None, _sha256(path)):
-            yield Damage(path, f"{path} does not match its digest in the model", advice)
+            yield Damage(path, Message.of("{path} does not match its digest in the model", path=path), advice)
 
 
 def _should_have_result(stores: Stores, job: JobView, path: Path) -> bool:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from node.app.folder.settings import Folder
 from node.base.codec import DecodeError
+from node.base.messages import Message
 from node.base.types import OrgId
 from node.edge.vault import Vault
 from node.ledger.contracts.contract import Rejected
@@ -63,7 +64,7 @@ def find_damage(parts: Iterable[Part]) -> list[Damage]:
 def describe_failure(path: Path, error: Exception) -> str:
     """Why a file has failed its verification, without the error's own advice."""
     if isinstance(error, FileNotFoundError):
-        return f"{path} is missing"
+        return Message.of("{path} is missing", path=path)
     if isinstance(error, OSError) and error.strerror:
         return f"{path} cannot be read ({error.strerror})"
     if isinstance(error.__cause__, OSError):

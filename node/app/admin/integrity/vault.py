@@ -12,6 +12,7 @@ from pathlib import Path
 from node.app.admin.integrity.chunks import Chunks, is_registered, read_digests
 from node.app.admin.integrity.stores import FROM_BACKUP, Damage, Part, Stores, describe_failure
 from node.app.folder.vaults import records_of
+from node.base.messages import Message
 from node.base.ports import Sealer
 from node.edge.storage import FileError
 from node.edge.vault import VaultError, Version, VersionDamaged, VersionNotFound
@@ -103,10 +104,14 @@ class _StoredVersion:
             yield from self._verify_fields(self.records.version(self._name, self._number))
         except VersionNotFound:
             if self._is_lost():
-                yield Damage(self._record, f"{self._record} is missing", FROM_BACKUP)
+                yield Damage(self._record, Message.of("{path} is missing", path=self._record), FROM_BACKUP)
         except VersionDamaged, OSError, ValueError:
             if self._record.exists():
-                says = f"{self._record} is damaged, or does not match {self.chunk_list} or this member's data keys"
+                says = Message.of(
+                    "{record} is damaged, or does not match {chunk_list} or this member's data keys",
+                    record=self._record,
+                    chunk_list=self.chunk_list,
+                )
                 yield Damage(self._record, says, f"for both files, {FROM_BACKUP}")
 
     def _verify_fields(self, version: Version) -> Iterator[Damage]:
@@ -120,7 +125,11 @@ class _StoredVersion:
         if not os.path.isdir(version.place):
             if self._has_wrong_place(version):
                 raise VersionDamaged("the record names the wrong folder")
-            says = f"the folder {version.place} is missing or unreadable, which {self._record} names for its chunks"
+            says = Message.of(
+                "the folder {folder} is missing or unreadable, which {record} names for its chunks",
+                folder=version.place,
+                record=self._record,
+            )
             yield Damage(Path(version.place), says, f"mount its disk, or {self._chunks(version).advice}")
         elif vault is not None and version.received is None and not any(self._chunks(version).verify(0)):
             vault.files(version)
@@ -154,9 +163,15 @@ def _parts_of_replica(stores: Stores, chunk_list: Path) -> Iterator[Part]:
     def verify_list() -> Iterator[Damage]:
         record = chunk_list.with_suffix(".record")
         if is_registered(stores, data, number, read_digests(chunk_list)) is False and chunk_list.exists():
-            yield Damage(chunk_list, f"{chunk_list} is damaged: it lists the chunks of {what}", advice)
+            yield Damage(
+                chunk_list,
+                Message.of("{chunk_list} is damaged: it lists the chunks of {what}", chunk_list=chunk_list, what=what),
+                advice,
+            )
         elif not record.exists() and chunk_list.exists():
-            yield Damage(record, f"{record} is missing: it is the record of {what}", advice)
+            yield Damage(
+                record, Message.of("{record} is missing: it is the record of {what}", record=record, what=what), advice
+            )
 
     yield verify_list
     if not any(verify_list()):

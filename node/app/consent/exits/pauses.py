@@ -26,9 +26,9 @@ from node.ledger.contracts.training import JobView
 
 PAUSED: Final = "This member has paused all use of its data; try again later."
 """What peers are told."""
-RESTORED: Final = (
-    "this member was restored from a backup or lost its vote log, so it may not know of withdrawals; it resumes "
-    "after a newly certified block"
+RESTORED: Final = Message.of(
+    "this member was restored from a backup or lost its vote log, so it may not know of withdrawals; it "
+    "resumes after a newly certified block"
 )
 
 
@@ -49,9 +49,11 @@ class ConsentGate:
         """Why this member acts on no consent at all, for its operator."""
         self.pending.refresh()
         for path in self.pending.damaged:
-            return f"the withdrawal in {path} is damaged; repeat the command that made it, then delete the file"
+            return Message.of(
+                "the withdrawal in {path} is damaged; repeat the command that made it, then delete the file", path=path
+            )
         if self._is_leaving():
-            return "this member is leaving the network"
+            return Message.of("this member is leaving the network")
         return RESTORED if self.is_stale() else None
 
     def job_stop(self, job: JobView) -> Stop | None:

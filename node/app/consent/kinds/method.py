@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from node.app.consent.entries.shown import Shown
+from node.app.text.words import word
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
 from node.ledger.state import Readable
@@ -109,4 +111,4 @@ class Method:
 
 def titled(kind: str, id_: bytes, name: str) -> str:
     """Such as `study 5be1c0de (Heart disease)`."""
-    return f"{kind} {id_.hex()[:8]}" + (name and f" ({name})")
+    return Message(word(kind), f" {id_.hex()[:8]}", name and f" ({name})")

@@ -55,7 +55,7 @@ def data_decision(
     else:
         data, source = [("data", selection.data), ("version", str(selection.number))], {"data_set": selection.data}
     grant = [("grant", basis.hex())] if basis else []
-    terms = (*data, *grant, ("options", Message(" ").join(filter(None, options)) or "none"))
+    terms = (*data, *grant, ("options", Message(" ").join(filter(None, options)) or Message.of("none")))
     arguments = {**source, "basis": basis.hex(), **arguments}
     return Decision(kind=kind, subject=id_.hex(), title=title, terms=terms, content=content.hex(), arguments=arguments)
 

@@ -18,14 +18,18 @@ from node.app.folder.audit_trail import ACCEPTED_EVENT, AuditTrail, TrailUnwrita
 from node.app.folder.first_approvals import SERVER, Decision, FirstApproval, FirstApprovals, Proposers
 from node.app.folder.settings import Folder
 from node.app.folder.users import OWNER, Users
+from node.app.text.words import word
 from node.base.findings.acceptance import ACCEPTED, stop_message, unaccepted
+from node.base.messages import Message
 from node.edge.rpc import AWAITS_SECOND, OperatorRefusal, Outcome
 from node.edge.rpc.actor import Actor, caller
 from node.edge.rpc.remarks import REMARKS
 
 WAITING: Final = "Waiting for a second approver"
 WAITING_MAX: Final = 1_000
-_REPEATED: Final = "You have already approved this, so nothing was changed. The second approver must be another person."
+_REPEATED: Final = Message.of(
+    "You have already approved this, so nothing was changed. The second approver must be another person."
+)
 
 
 class AwaitsSecond(Exception):
@@ -70,10 +74,18 @@ class SignOff:
         """Raises `OperatorRefusal` if the caller proposed this, and may not approve it."""
         if not self.is_barred(subject):
             return
-        others = "two other approvers" if self.needs_two else "another approver"
-        shared = "" if person_of(caller()) != SERVER else " (all commands and links without a name are one person)"
+        others = Message.of("two other approvers") if self.needs_two else Message.of("another approver")
+        shared = (
+            ""
+            if person_of(caller()) != SERVER
+            else Message.of(" (all commands and links without a name are one person)")
+        )
         raise OperatorRefusal(
-            f"you proposed this{shared}, so you cannot approve it or review it with data; ask {others}"
+            Message.of(
+                "you proposed this{shared}, so you cannot approve it or review it with data; ask {others}",
+                shared=shared,
+                others=others,
+            )
         )
 
     def begin_review(self, kind: Literal["study", "job", "linkage"], subject: str, data: str, **asked: object) -> None:
@@ -86,7 +98,7 @@ class SignOff:
         try:
             self._trail.require("data-reviewed", actor=caller(), data=data or None, **{str(kind): subject}, **asked)
         except TrailUnwritable as error:
-            raise OperatorRefusal(f"cannot record the review of your data: {error}") from error
+            raise OperatorRefusal(Message.of("cannot record the review of your data: {error}", error=error)) from error
 
     def require(self, decision: Decision, notes: Sequence[str] = ()) -> None:
         """Return if the decision may take effect; then call `first_approvals.remove`, so that it does only once.
@@ -104,12 +116,17 @@ class SignOff:
             is_same = first is not None and first.decision.id == decision.id
             if REMARKS.get().confirms not in ("", decision.id if is_same else ""):
                 raise OperatorRefusal(
-                    "nothing was approved: the first approval has ended, or its data has changed since; approve "
-                    f"{decision.title} anew"
+                    Message.of(
+                        "nothing was approved: the first approval has ended, or its data has changed since; "
+                        "approve {title} anew",
+                        title=decision.title,
+                    )
                 )
             if self.needs_two and first is not None and is_same and self.is_caller(first.person):
                 if REMARKS.get().confirms:
-                    raise OperatorRefusal("you gave the first approval, so another approver must give the second")
+                    raise OperatorRefusal(
+                        Message.of("you gave the first approval, so another approver must give the second")
+                    )
                 raise AwaitsSecond(decision, (*notes, _REPEATED))
             if comment := REMARKS.get().comment:
                 self._trail.require("commented", actor=caller(), **decision.trail_fields, comment=comment)
@@ -122,7 +139,7 @@ class SignOff:
             if decision.accepted:
                 journal_of(self.folder).reconcile(partial(accepted_purposes, notes))
         except (OSError, TrailUnwritable) as error:
-            raise OperatorRefusal(f"cannot record the approval: {error}") from error
+            raise OperatorRefusal(Message.of("cannot record the approval: {error}", error=error)) from error
 
     def is_caller(self, person: str | None) -> bool:
         """A name of single sign-on may have become an alias since it was stored."""
@@ -131,13 +148,23 @@ class SignOff:
     def _store(self, decision: Decision, earlier: FirstApproval | None, notes: Sequence[str]) -> AwaitsSecond:
         actor, comment, remarks = caller(), REMARKS.get().comment, []
         if earlier is None and len(self.first_approvals.all()) >= WAITING_MAX:
-            raise OperatorRefusal(f"{WAITING_MAX:,} approvals wait for a second person; confirm or discard some first")
+            raise OperatorRefusal(
+                Message.of(
+                    "{count:,} approvals wait for a second person; confirm or discard some first", count=WAITING_MAX
+                )
+            )
         if earlier is not None:
-            terms = "; ".join(f"{label}: {text}" for label, text in earlier.decision.terms)
-            remarks = [f"This replaces the approval by {earlier.name}, whose data or options differ ({terms})."]
+            terms = Message("; ").join(Message(word(label), ": ", text) for label, text in earlier.decision.terms)
+            remarks = [
+                Message.of(
+                    "This replaces the approval by {name}, whose data or options differ ({terms}).",
+                    name=earlier.name,
+                    terms=terms,
+                )
+            ]
         self._trail.require("approved-first", actor=actor, **decision.trail_fields)
         person = person_of(actor)
-        name = f"{actor.name} (on the server)" if person == SERVER else actor.name
+        name = Message.of("{name} (on the server)", name=actor.name) if person == SERVER else actor.name
         time_ms = time.time_ns() // 1_000_000
         self.first_approvals.put(
             FirstApproval(

@@ -4,8 +4,10 @@ Commands write these files themselves while the daemon is stopped, so the daemon
 """
 
 import os
+import re
 import time
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import Any, Final, Self
 
 from node.app.consent.entries.shown import Shown
@@ -55,10 +57,15 @@ class Withdrawal:
     @property
     def title(self) -> str:
         """Such as `withdrawal from study 5be1c0de`."""
-        call = self.call
-        fields = {name: getattr(call, name) for name in call.__dataclass_fields__}
-        short = {name: value.hex()[:8] if isinstance(value, bytes) else value for name, value in fields.items()}
-        return self.declared.title.format(**short)
+        template = self.declared.title
+        fields = {}
+        # A message's field has a plain name, so `{rules.name}` becomes `{name}`.
+        for path in re.findall(r"{([\w.]+)}", template):
+            name = path.rpartition(".")[2]
+            value = attrgetter(path)(self.call)
+            fields[name] = value.hex()[:8] if isinstance(value, bytes) else value
+            template = template.replace(f"{{{path}}}", f"{{{name}}}")
+        return Message.of(template, **fields)
 
     def pending_notes(self, *, has_effect: bool) -> tuple[str, ...]:
         """What to tell the operator while the ledger doesn't have the call."""
