@@ -202,7 +202,7 @@ async def test_an_analyst_acts_only_on_its_own_jobs():
     async with served() as (m1, login, _), Member(m1.folder.root) as admin:
         job, ann = await proposed(m1), await signed_in(m1, login, "ann", roles=["analyst"])
         status, _, text = await ann.open("/do/jobs.withdraw", {"job": job})
-        assert (status, f"lepton user assign ann --job {job[:8]}" in text) == (403, True)
+        assert (status, f"this job ({job[:8]}). The operator can assign ann" in text) == (403, True)
         assert "/do/jobs.withdraw" not in (await ann.open(f"/jobs/{job}"))[2]
 
         await admin.users.assign("ann", jobs=[job[:8]])

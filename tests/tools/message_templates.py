@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import node
 from node.base import read_hints
+from node.web.i18n import catalogue
 
 SOURCE = Path(node.__file__).parent
 CONSTRUCTORS = ("Message.of", "Message.error", "Message.finding", "Message.note")
@@ -88,4 +89,9 @@ def fields_in(template):
 def key_of(template):
     """A template as the dashboard's catalogues have it: without format specifications, and with `!r` as quotes."""
     quoted = re.sub(r"{(\w+)!r}", r"'{\1}'", template)
-    return re.sub(r"{(\w+):[^}]*}", r"{\1}", quoted)
+    return re.sub(r"{(\w+):[^}\s]*}", r"{\1}", quoted)
+
+
+def entry_of(language, template):
+    """What a page shows for a message's template; None if the catalogue has no entry."""
+    return catalogue(language, "messages").get(template.code, catalogue(language, "texts").get(template.key))

@@ -20,7 +20,7 @@ ENTRIES = [
     for code, messages in codes.items()
     for template, message in messages.items()
 ]
-BORROWED = {"membership": ["cards.py"], "replicas": ["contracts/sharing.py"]}
+BORROWED = {"access": ["contracts/contract.py"], "membership": ["cards.py"], "replicas": ["contracts/sharing.py"]}
 """Other modules whose refusals a contract passes on."""
 
 

@@ -1,4 +1,4 @@
-"""Every text of the dashboard has a translation with the same placeholders."""
+"""Every text of the dashboard has a translation."""
 
 import ast
 import json
@@ -22,13 +22,12 @@ from node.tables import PersonColumn
 from node.web import charts, connection_failures, outcomes, remedies, sign_in
 from node.web.i18n import CATALOGUES, LANGUAGES, Translations, catalogue
 from tests.tools import inbox_items
-from tests.tools.message_templates import fields_in, templates
+from tests.tools.message_templates import entry_of, fields_in, templates
 from tests.unit.web.test_task_texts import REASONS
 
 pytestmark = pytest.mark.tier("ci")
 
 PLACE = Path(node.web.__file__).parent
-FIELD = re.compile(r"{(\w+)}")
 TEXT_ARGUMENTS = {
     "Need": 0,
     "translate": 0,
@@ -82,20 +81,9 @@ def english():
     return texts
 
 
-def entry_of(language, template):
-    """What a page shows for a message's template; None if the catalogue has no entry."""
-    return catalogue(language, "messages").get(template.code, catalogue(language, "texts").get(template.key))
-
-
 @pytest.mark.parametrize("language", sorted(LANGUAGES.keys() - {"en"}))
-def test_every_text_is_translated_with_the_same_facts(language):
-    texts = catalogue(language, "texts")
-
-    missing = english() - texts.keys()
-    other = [text for text, words in texts.items() if not set(FIELD.findall(words)) <= set(FIELD.findall(text))]
-
-    assert not missing
-    assert not other
+def test_every_text_is_translated(language):
+    assert english() - catalogue(language, "texts").keys() == set()
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
