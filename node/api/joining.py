@@ -53,6 +53,8 @@ class Invited:
     """The network's verification code, for the applicant to compare."""
     is_open: bool
     """Whether the daemon accepts connections on the join port."""
+    until_ms: int
+    """When the invite expires, in milliseconds since the epoch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +97,8 @@ async def invite(session: Session, days: int) -> Invited:
     listen = open_join_port(session.folder)
     until_ms = time.time_ns() // 1_000_000 + days * DAY_MS
     created = invite_to(card, int(listen.rpartition(":")[2]), genesis.digest, until_ms)
-    return Invited(str(created), created.addresses, code_of(genesis.digest), await _is_port_open(session, listen))
+    is_open = await _is_port_open(session, listen)
+    return Invited(str(created), created.addresses, code_of(genesis.digest), is_open, until_ms)
 
 
 async def _is_port_open(session: Session, listen: str) -> bool:

@@ -35,6 +35,9 @@ if TYPE_CHECKING:
 
 NOTICE_AFTER_S = 10.0
 """How long to wait for a block before warning the caller. A healthy network needs less than a second."""
+STILL_WAITING = Message.of(
+    "the transaction is not in a block yet; still waiting. To see which members are missing: lepton doctor"
+)
 _LISTED_BY = {
     "job": Message.command("job list"),
     "agreement": Message.command("agreement list"),
@@ -356,10 +359,7 @@ def accepted(outcome: Outcome) -> Outcome:
 
 async def warn_if_slow[T](outcome: Awaitable[T], say: Callable[[str], None], after_s: float = NOTICE_AFTER_S) -> T:
     """Await a transaction's outcome, and warn through `say` if it takes longer than `after_s`."""
-    message = Message.of(
-        "the transaction is not in a block yet; still waiting. To see which members are missing: lepton doctor"
-    )
-    notice = asyncio.get_running_loop().call_later(after_s, lambda: say(message))
+    notice = asyncio.get_running_loop().call_later(after_s, lambda: say(STILL_WAITING))
     try:
         return await outcome
     finally:

@@ -14,10 +14,10 @@ from node.base.config_files import parse_toml
 from node.base.errors import EXPLAINED
 from node.base.messages import Message
 from node.core.permits import Kind, Name
-from node.web.actions import form_fields
 from node.web.contract_text import contract_text
 from node.web.data import OPERATIONS
 from node.web.dispatch import perform
+from node.web.fields import form_fields
 from node.web.pages import PageData
 from node.web.permissions import User, without_paths
 from node.web.sessions import may, user_of

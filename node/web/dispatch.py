@@ -7,7 +7,7 @@ and is asked again if the question has changed in the meantime.
 import asyncio
 import hashlib
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +18,7 @@ from starlette.requests import Request
 from node.api import InvalidArgument, Member, NotAccepted, Question, Review
 from node.app.folder.data_links import data_files, data_folders
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.web.permissions import Forbidden, assign_proposer, require, without_paths
 from node.web.staging import staged_text
 
@@ -26,33 +27,40 @@ _TAKE_CONTRACT: Final = ("contracts.check", "contracts.deploy", "contracts.upgra
 
 Handler = Callable[..., Any]
 """Takes the request, a `Member` and the action's keyword arguments."""
+FirstQuestion = Callable[[Member, str, Mapping[str, Any]], Awaitable[Question | None]]
+"""Takes an action and its arguments, and returns what to ask before the client's own questions."""
 
 
 class Unconfirmed(ExplainedError):
     """The action needs a confirmation that the user has not given yet."""
 
-    def __init__(self, question: Question) -> None:
+    def __init__(self, question: Question, answered: Sequence[str]) -> None:
+        """`answered` has the digests of the confirmed questions that came before it."""
         super().__init__(question.words)
         self.question = question
+        self.answered = answered
 
 
 async def perform(
     request: Request,
     action: str,
     arguments: Mapping[str, Any],
-    confirmed: str,
+    confirmed: Collection[str],
     notices: list[str],
     handler: Handler | None = None,
+    first_question: FirstQuestion | None = None,
 ) -> Any:
     """Check the user's permission, then call `handler` or else the client's method of the action's name.
 
-    `confirmed` is the digest of a question, and `notices` receives what the client says.
+    `confirmed` has the digests of questions, and `notices` receives what the client says.
     Raises `Forbidden`, `Unconfirmed`, and the client's errors.
     """
+    answered: list[str] = []
 
     def confirm(question: Question) -> None:
-        if digest_of(question) != confirmed:
-            raise Unconfirmed(question)
+        if (digest := digest_of(question)) not in confirmed:
+            raise Unconfirmed(question, answered)
+        answered.append(digest)
         # These were already shown with the question.
         notices.clear()
         request.state.confirmed = question
@@ -64,6 +72,8 @@ async def perform(
         await _require_own(request.app.state.member, checked["job"])
     if action == "data.remove":
         await _require_fetched(request.app.state.member, str(checked.get("name", "")))
+    if first_question is not None and (question := await first_question(request.app.state.member, action, checked)):
+        confirm(question)
     async with Member(folder, confirm=confirm, say=lambda text: notices.append(without_paths(request, text))) as member:
         try:
             with ExitStack() as stack:
@@ -99,7 +109,12 @@ def review_without_paths(request: Request, review: Review) -> Review:
 async def _require_own(member: Member, job: str) -> None:
     """While the ledger stalls, the daemon takes an attempt to end another member's job as a withdrawal of consent."""
     if (proposer := (await member.jobs.get(job))["proposer"]) != (await member.status())["org"]:
-        raise Forbidden(f"Only {proposer}, which proposed the job, can end it. An approver can refuse or leave it.")
+        raise Forbidden(
+            Message.of(
+                "Only {proposer}, which proposed the job, can end it. An approver can refuse or leave it.",
+                proposer=proposer,
+            )
+        )
 
 
 async def _require_fetched(member: Member, name: str) -> None:

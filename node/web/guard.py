@@ -25,6 +25,7 @@ from node.app.folder.audit_trail import TrailUnwritable
 from node.app.folder.login import Login
 from node.edge.rpc.actor import acting_as
 from node.web.access_log import SAFE_METHODS, AccessLog, log_request
+from node.web.pages import switch_language
 from node.web.permissions import PUBLIC, Forbidden, User, require_role
 from node.web.sessions import RIGHTS_CHANGED, Sessions, actor_of, is_api, keeps_rights
 from node.web.sign_in import NOT_SIGNED_IN, cookie_name, enter, retry_signed_in, wanted_page
@@ -63,7 +64,7 @@ class Guard:
         user = request.state.user = self._authenticate(request)
         # Handlers fill these in: the action, more fields for the log, and the `study` or `job` of a download.
         request.state.action, request.state.logged, request.state.subject = None, {}, {}
-        handler = self._refusal(request) or await self._handler(request, user)
+        handler = self._refusal(request) or switch_language(request) or await self._handler(request, user)
         name, is_started = "" if user is None else user.name, False
 
         async def cancel_handler() -> None:

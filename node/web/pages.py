@@ -77,6 +77,14 @@ View = Callable[[Member, Request], Awaitable[PageData]]
 """Loads a page's data. Raises `ExplainedError`."""
 
 
+class PageResponse(HTMLResponse):
+    """A rendered page with its data, from which it can be rendered again in another language."""
+
+    def __init__(self, text: str, status: int, page: PageData) -> None:
+        super().__init__(text, status)
+        self.page = page
+
+
 @dataclass(frozen=True, slots=True)
 class _Content:
     """A page's rendered main content."""
@@ -137,15 +145,13 @@ class Pages:
         """Wrap `view` as an HTTP endpoint."""
 
         async def handle(request: Request) -> Response:
-            if (language := request.query_params.get("language")) in LANGUAGES:
-                return _set_language(request, str(language))
             # Also before a stream, which could no longer report an error.
             content = await self._content(view, request)
             if "live" in request.query_params:
                 # The header stops nginx from holding events back.
                 headers = {"X-Accel-Buffering": "no"}
                 return StreamingResponse(self._changes(view, request), headers=headers, media_type="text/event-stream")
-            return self._full_page(request, content)
+            return HTMLResponse(self._full_page(request, content))
 
         return handle
 
@@ -155,9 +161,10 @@ class Pages:
         """Render an uncached page."""
         return self.render_page(request, PageData(template, title, facts), status)
 
-    def render_page(self, request: Request, page: PageData, status: int = 200) -> Response:
-        """Render a page uncached, and without live updates."""
-        return self._full_page(request, self._render_content(replace(page, is_live=False), request), status)
+    def render_page(self, request: Request, page: PageData, status: int = 200, address: str = "") -> Response:
+        """Render a page uncached, and without live updates. `address` shows it again, if the request's doesn't."""
+        content = self._render_content(replace(page, is_live=False), request)
+        return PageResponse(self._full_page(request, content, status, address), status, page)
 
     def notice(self, request: Request, status: int, text: str) -> Response:
         """Render an error page, or an error of the API."""
@@ -201,15 +208,17 @@ class Pages:
 
     def _render_content(self, page: PageData, request: Request) -> _Content:
         translate = Translations(language_of(request))
-        title = translate(page.title)
+        title = translate(translate.message(page.title))
         main = self._templates.get_template(page.template).render(
             _=translate, title=title, may=partial(may, request, is_assigned=page.is_assigned), **page.facts
         )
         return _Content(title, main, page.is_live)
 
-    def _full_page(self, request: Request, content: _Content, status: int = 200) -> Response:
+    def _full_page(self, request: Request, content: _Content, status: int = 200, address: str = "") -> str:
         language = language_of(request)
-        text = self._templates.get_template("page.html").render(
+        if not address and request.method == "POST" and request.scope["path"].startswith("/do/"):
+            address = "/"  # A form that was refused has no result.
+        return self._templates.get_template("page.html").render(
             _=Translations(language),
             language=language,
             languages=LANGUAGES,
@@ -218,10 +227,9 @@ class Pages:
             main=Markup(content.main),
             is_live=content.is_live,
             path=request.scope["path"],
-            place=_page_url(request),
+            place=address or _page_url(request),
             user=None if status == 401 else user_of(request),
         )
-        return HTMLResponse(text, status)
 
     def _explained_error(self, request: Request, error: Exception) -> Response:
         return self.notice(request, 403 if isinstance(error, Forbidden) else 404, without_paths(request, str(error)))
@@ -239,10 +247,19 @@ def _page_url(request: Request) -> str:
     """The page's path and query, without the `live` and `language` parameters."""
     query = urlencode([pair for pair in request.query_params.multi_items() if pair[0] not in ("live", "language")])
     # Not `request.url`, which parses the `Host` header: this also renders the error page for a malformed one.
-    return quote(request.scope["path"]) + (f"?{query}" if query else "")
+    return local_page(quote(request.scope["path"]) + (f"?{query}" if query else ""))
 
 
-def _set_language(request: Request, language: str) -> Response:
+def local_page(page: str) -> str:
+    """`page` if it is a local path, else `/`. Prevents open redirects."""
+    return page if page.startswith("/") and not page.startswith(("//", "/\\")) and page.isprintable() else "/"
+
+
+def switch_language(request: Request) -> Response | None:
+    """For any page's address with the parameter `language`, the redirect to that page in that language."""
+    language = request.query_params.get("language", "")
+    if language not in LANGUAGES or request.method != "GET" or is_api(request):
+        return None
     response = RedirectResponse(_page_url(request), 303)
     response.set_cookie(COOKIE, language, max_age=YEAR_S, httponly=True, samesite="strict")
     return response

@@ -147,6 +147,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         slow("/history/audit/file", files.audit, "ledger.audit"),
         Route("/do/{action}", Actions(pages, uploads, forms).submit, methods=["GET", "POST"], name="dispatch"),
         Route("/uploads/{name}", uploads.upload, methods=["POST"], name="uploads"),
+        Route("/uploaded/{token}", uploads.name_of, name="uploads"),
         *Api(uploads, calls).routes(),
         Mount("/static", StaticFiles(directory=STATIC), name="static"),
     ]

@@ -19,7 +19,9 @@ from starlette.responses import PlainTextResponse, Response
 from node.api import InvalidArgument, NotAccepted
 from node.app.operations.arguments import UPLOADS_MAX
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.edge.rpc.actor import caller
+from node.web.i18n import Translations, language_of
 from node.web.permissions import User
 from node.web.sessions import keeps_rights
 from node.web.staging import StagingDirectory
@@ -72,15 +74,20 @@ class Uploads:
         try:
             return PlainTextResponse(await self.store(request))
         except UploadFailed as error:
-            return PlainTextResponse(str(error), error.status)
+            return PlainTextResponse(Translations(language_of(request)).message(str(error)), error.status)
+
+    async def name_of(self, request: Request) -> Response:
+        """The endpoint `/uploaded/TOKEN`: the name of the user's upload, or nothing if that is gone."""
+        upload = self._usable(request.path_params["token"])
+        return PlainTextResponse("" if upload is None else upload.path.name)
 
     async def store(self, request: Request) -> str:
         """Keep the request's body and return its token. Raises `UploadFailed`, and then nothing remains."""
         name, user, token = request.path_params["name"], caller().name, secrets.token_urlsafe(16)
         if name in (".", "..") or "\0" in name or len(name.encode()) > NAME_BYTES_MAX:
-            raise UploadFailed(400, "This file name cannot be used. Rename the file.")
+            raise UploadFailed(400, Message.of("This file name cannot be used. Rename the file."))
         if sum(upload.user == user and upload.expiry is None for upload in self._pending.values()) >= RECEIVING_MAX:
-            raise UploadFailed(429, f"Upload at most {RECEIVING_MAX} files at a time.")
+            raise UploadFailed(429, Message.of("Upload at most {count} files at a time.", count=RECEIVING_MAX))
         # The HTTP server has verified that this header is a number.
         self._require_size(int(request.headers.get("content-length", 0)))
         try:
@@ -92,9 +99,9 @@ class Uploads:
                 await self._receive(request, upload)
                 on_failure.pop_all()
         except (ClientDisconnect, TimeoutError) as error:
-            raise UploadFailed(408, "The upload was interrupted. Try again.") from error
+            raise UploadFailed(408, Message.of("The upload was interrupted. Try again.")) from error
         except OSError as error:
-            message = f"The file cannot be stored in the temporary directory: {error.strerror}."
+            message = Message.of("The file cannot be stored in the temporary directory: {why}.", why=error.strerror)
             raise UploadFailed(507, message) from error
         upload.expiry = self._expiry(token)
         self.remove(self._received(user)[:-PENDING_MAX])
@@ -102,8 +109,8 @@ class Uploads:
 
     def path(self, token: str) -> Path:
         """The file with this token, which is kept for another `KEPT_S`. Raises `InvalidArgument` if it is gone."""
-        upload = self._pending.get(token)
-        if upload is None or upload.expiry is None or upload.user != caller().name or upload.made_for is not None:
+        upload = self._usable(token)
+        if upload is None or upload.expiry is None:
             raise InvalidArgument("the upload has expired; choose the file again")
         upload.expiry.cancel()
         upload.expiry = self._expiry(token)
@@ -162,6 +169,10 @@ class Uploads:
         for token in list(self._pending):
             self._delete(token)
 
+    def _usable(self, token: str) -> _Upload | None:
+        upload = self._pending.get(token)
+        return upload if upload is not None and upload.user == caller().name and upload.made_for is None else None
+
     def _delete(self, token: str) -> None:
         upload = self._pending.pop(token)
         if upload.expiry is not None:
@@ -185,8 +196,11 @@ class Uploads:
         if size > self._bytes_max:
             raise UploadFailed(
                 413,
-                f"The file is larger than {self._bytes_max:,} bytes. Raise upload_bytes under [web] in node.toml, "
-                "or use the command line.",
+                Message.of(
+                    "The file is larger than {limit:,} bytes. "
+                    "The operator can raise upload_bytes under [web] in node.toml.",
+                    limit=self._bytes_max,
+                ),
             )
 
     def _make_room(self, user: str, added_bytes: int = 0) -> None:
@@ -195,7 +209,7 @@ class Uploads:
         while sum(each.size for each in self._pending.values() if each.user == user) > share:
             self._delete(self._received(user)[0])
         if sum(each.size for each in self._pending.values()) + added_bytes > TOTAL_SHARE * self._bytes_max:
-            raise UploadFailed(507, "The space for uploads is in use. Try again later.")
+            raise UploadFailed(507, Message.of("The space for uploads is in use. Try again later."))
 
     def _received(self, user: str) -> list[str]:
         """The tokens of the user's complete uploads, oldest first."""

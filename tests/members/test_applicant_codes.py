@@ -66,7 +66,7 @@ async def test_vote_needs_the_right_code_or_shows_it_first(tmp_path):
             with pytest.raises(InvalidArgument, match="2 applicants are named east"):
                 await client.network.admit("east")
         assert (await type_admit("west", "--code", codes["east"])).exit_code != 0
-        assert (await browser.open("/do/network.admit", {"card": str(forged), "code": codes["east"]}))[0] == 422
+        assert (await browser.confirm("/do/network.admit", {"card": str(forged), "code": codes["east"]}))[0] == 422
         question = (await browser.open("/do/network.admit", {"card": "fifth"}))[2]
         assert codes["fifth"] in question
         assert await admitted(north) == {}
@@ -77,7 +77,7 @@ async def test_vote_needs_the_right_code_or_shows_it_first(tmp_path):
         seen = re.search(r'name="_seen" value="(\w+)"', question)[1]
         await browser.open("/do/network.admit", {"card": "fifth", "_seen": seen})
         assert f'name="code" value="{codes["sixth"]}"' in (await browser.open("/members"))[2]
-        await browser.open("/do/network.admit", {"card": "sixth", "code": codes["sixth"]})
+        await browser.confirm("/do/network.admit", {"card": "sixth", "code": codes["sixth"]})
 
         assert unasked.index(codes["south"]) < unasked.index("The motion passed")
         assert await admitted(north) == codes

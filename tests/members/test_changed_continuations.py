@@ -312,7 +312,7 @@ async def test_a_program_continues_with_new_code_and_a_server_runs_none_for_its_
         _, _, named = await person.error("jobs.continue_from", job=first.id, settings={"recipe.model.file": "a.py"})
         _, _, page = await browser.open(f"/jobs/{first.id}")
         form = {"job": first.id, "settings[lines]": "name=Again\nrecipe.seed=3", "resume_schedule": "true"}
-        await browser.open("/do/jobs.continue_from", form)
+        await browser.confirm("/do/jobs.continue_from", form)
         newest = await client.jobs.get((await client.jobs.list())[0]["id"])
 
         assert "ReLU" in (await client.jobs.get(second.id))["recipe"]["model"]["source"]

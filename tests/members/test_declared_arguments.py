@@ -1,6 +1,5 @@
 """The dashboard and the HTTP API accept only the arguments that an operation's row declares."""
 
-import html
 import inspect
 import json
 import re
@@ -62,10 +61,7 @@ async def test_every_form_rejects_undeclared_fields():
                 status, _, page = await browser.open(f"/do/{action}", {**required, name: "1"})
 
                 assert status == 422, (action, name)
-                assert re.search(
-                    rf"invalid form fields for {action}: .*\b{name}: there is no such key",
-                    html.unescape(page),
-                ), name
+                assert f"The form has no field “{name}”." in page, name
 
 
 def test_every_http_method_rejects_undeclared_arguments():

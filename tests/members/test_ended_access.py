@@ -157,7 +157,7 @@ async def test_one_command_stops_all_use(tmp_path):
 
         async with dashboard(cluster) as (_, _, browser):
             assert "<option>m1/persons</option>" in (await browser.open("/permits"))[2]
-            _, _, page = await browser.open("/do/permits.stop_data", {"name": "m1/persons", "why": "ended"})
+            _, _, page = await browser.confirm("/do/permits.stop_data", {"name": "m1/persons", "why": "ended"})
 
         assert f"stopped study {net.id.hex()[:8]}" in page
         await cluster.until(lambda: not any(is_granted(cluster, id_) for id_ in ended))

@@ -83,7 +83,7 @@ async def test_a_member_that_discards_the_global_model_waits_for_both_approvers_
         settings = holder.folder.settings.read_text()
         async with dashboard(cluster, org="m2") as (_, _, browser):
             assert 'action="/do/permits.accept"' in (await browser.open(f"/jobs/{job.id}"))[2]
-            assert f'value="{CODE}"' in (await browser.open("/do/permits.accept", {"permit": job.id}))[2]
+            assert f'value="{CODE}"' in (await browser.confirm("/do/permits.accept", {"permit": job.id}))[2]
         holder.folder.settings.write_text(settings)
         with pytest.raises(FindingError, match=f"add --accept {CODE}"):
             await by(ANA, second.permits.accept(job.id))

@@ -151,10 +151,11 @@ async def test_a_slow_form_continues_behind_a_page_and_a_reload_does_not_repeat_
         await finished.wait()
         return await perform(*arguments)
 
-    monkeypatch.setattr(actions, "perform", perform_slowly)
     monkeypatch.setattr(server, "Calls", partial(Calls, reply_s=0.05))
     async with served() as (member, _, browser):
-        fields = {"job": await proposed(member), "_key": "k1", "_back": "/jobs"}
+        job = await proposed(member)
+        fields = [*await browser.confirmed("/do/jobs.withdraw", {"job": job, "_back": "/jobs"}), ("_key", "k1")]
+        monkeypatch.setattr(actions, "perform", perform_slowly)
 
         status, headers, page = await asyncio.to_thread(browser._open, "/do/jobs.withdraw", fields, {})
         finished.set()
@@ -164,8 +165,8 @@ async def test_a_slow_form_continues_behind_a_page_and_a_reload_does_not_repeat_
         assert (status, "Still working" in page) == (202, True)
         assert result[0] in (200, 303)
         assert reloaded[::2] == result[::2]
-        assert runs == [{"job": fields["job"]}]
-        assert member.up.backend.jobs(bytes.fromhex(fields["job"]))[0]["state"] != "proposed"
+        assert runs == [{"job": job}]
+        assert member.up.backend.jobs(bytes.fromhex(job))[0]["state"] != "proposed"
         assert "Check before you repeat" in (await browser.open("/do/jobs.withdraw?call=forgotten"))[2]
 
 

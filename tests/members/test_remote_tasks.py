@@ -262,7 +262,7 @@ async def test_only_assigned_users_get_results_failures_and_downloads(laptop):
         id_ = await waiting_id(ana, "task.toml")
         assert "&lt;b&gt;two" in (await approver.open("/resources"))[2]
         assert id_ not in (await other.open("/resources"))[2]
-        await approver.open("/do/tasks.approve", {"submission": id_})
+        await approver.confirm("/do/tasks.approve", {"submission": id_})
         task = (await ana.tasks.run("task.toml")).id
         await net.ended(ana, task)
 

@@ -161,7 +161,7 @@ async def test_dashboard_revocation_includes_descendants(tmp_path):
         source, derived = [await sealed_grant(cluster, name) for name in ("persons", "cohort")]
         async with dashboard(cluster) as (_, _, browser):
             form = {"request": source.hex(), "why": "ended"}
-            _, _, page = await browser.open("/do/requests.revoke", form)
+            _, _, page = await browser.confirm("/do/requests.revoke", form)
 
         assert f"Also stopped grant {derived.hex()[:8]}" in page
         await cluster.until(lambda: not is_granted(cluster, derived))

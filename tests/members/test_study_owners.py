@@ -164,7 +164,7 @@ async def test_the_command_and_the_dashboard_explain_the_choice_and_default_to_n
         words = ["--dir", str(m1.folder.root), "study", "withdraw", denied]
         output = (await asyncio.to_thread(CliRunner().invoke, lepton, words)).output
         page = (await browser.open(f"/studies/{allowed}"))[2]
-        await browser.open("/do/studies.withdraw", {"study": allowed, "allow_without_me": "yes"})
+        await browser.confirm("/do/studies.withdraw", {"study": allowed, "allow_without_me": "yes"})
 
         ended = [net.read("m1", "study", study=study) for study in (denied, allowed)]
         assert [(study["state"], study["allow_without"]) for study in ended] == [

@@ -49,6 +49,17 @@ class Browser:
             answer = await asyncio.to_thread(self._open, answer[1]["Location"], None, headers)
         return answer
 
+    async def confirm(self, path, fields, **headers):
+        """Submit a form, and answer yes to the question that it must ask. Returns the answer to that."""
+        return await self.open(path, await self.confirmed(path, fields, **headers), **headers)
+
+    async def confirmed(self, path, fields, **headers):
+        """The fields that the form's question sends."""
+        _, _, question = await self.open(path, fields, **headers)
+        seen = re.search(r'name="_seen" value="(\w+)"', question)
+        assert seen, question
+        return [*(fields.items() if isinstance(fields, dict) else fields), ("_seen", seen[1])]
+
     def _open(self, path, fields, headers):
         connection = HTTPConnection(self.address, timeout=20)
         sent = {"Cookie": "; ".join(f"{name}={value}" for name, value in self.cookies.items()), **headers}
@@ -66,9 +77,7 @@ class Browser:
 
 async def approve_job(browser, fields):
     """Submit a job's approval form, and confirm its review. Returns the reply to that."""
-    _, _, review = await browser.open("/do/jobs.approve", fields)
-    seen = re.search(r'name="_seen" value="(\w+)"', review)[1]
-    return await browser.open("/do/jobs.approve", {**fields, "_seen": seen})
+    return await browser.confirm("/do/jobs.approve", fields)
 
 
 @asynccontextmanager
@@ -269,7 +278,7 @@ async def test_a_task_is_stopped_and_a_program_allowed_by_their_buttons():
         unreviewable = JobTerms("Hidden", "tests", (), 1, 2, json.dumps(hidden).encode())
         other_id = (await member.submit("training", *encoded_proposal(unreviewable))).receipt.transaction.hex()
         assert "/do/programs.allow" not in (await browser.open(f"/jobs/{other_id}"))[2]
-        await browser.open("/do/programs.allow", {"which": other_id})
+        await browser.confirm("/do/programs.allow", {"which": other_id})
         assert not list(member.folder.programs.glob("*.py"))
 
         for page, action, fields in (
@@ -277,7 +286,7 @@ async def test_a_task_is_stopped_and_a_program_allowed_by_their_buttons():
             (f"/jobs/{job_id}", "/do/programs.allow", {"which": job_id}),
         ):
             assert action in (await browser.open(page))[2]
-            assert (await browser.open(action, fields))[0] == 303
+            assert (await browser.confirm(action, fields))[0] == 303
             assert action not in (await browser.open(page))[2]
 
 

@@ -187,7 +187,7 @@ async def test_actions_downloads_and_denials_are_logged_with_their_user(logged):
 
         for browser in (alice, bob, owner):
             await browser.open("/jobs")
-            await browser.open("/do/jobs.withdraw", {"job": job})
+            await (browser.open if browser is alice else browser.confirm)("/do/jobs.withdraw", {"job": job})
         await alice.open(f"/history/transactions/{job}/proof.json")
 
         assert [
@@ -195,13 +195,15 @@ async def test_actions_downloads_and_denials_are_logged_with_their_user(logged):
         ] == [
             *(("sign-in", name, None) for name in ("owner", "alice", "bob")),
             ("request denied", "alice", None),
+            ("action", "bob", "unconfirmed"),
             ("action", "bob", "done"),
+            ("action", "owner", "unconfirmed"),
             ("action", "owner", "failed"),
             ("download", "alice", None),
         ]
-        assert (logged[3]["method"], logged[6]["method"]) == ("POST", "GET")
-        assert (logged[4]["path"], logged[4]["fields"]) == ("/do/jobs.withdraw", {"job": job})
-        assert "training.withdraw" in (await owner.open(f"/history/transactions/{logged[4]['transaction']}"))[2]
+        assert (logged[3]["method"], logged[8]["method"]) == ("POST", "GET")
+        assert (logged[5]["path"], logged[5]["fields"]) == ("/do/jobs.withdraw", {"job": job})
+        assert "training.withdraw" in (await owner.open(f"/history/transactions/{logged[5]['transaction']}"))[2]
         assert alice.link.partition("~")[2] not in repr(logged)
 
 

@@ -185,8 +185,8 @@ async def test_an_analyst_is_assigned_to_its_proposal_which_still_needs_an_appro
         async with Member(m1.folder.root) as admin:
             text = await admin.studies.file((await net.propose()).hex())
 
-        _, _, error = await ann.open("/do/studies.propose", {"file@": await upload(ann, "bad.toml", b"{")})
-        _, headers, _ = await ann.open(
+        _, _, error = await ann.confirm("/do/studies.propose", {"file@": await upload(ann, "bad.toml", b"{")})
+        _, headers, _ = await ann.confirm(
             "/do/studies.propose", {"file@": await upload(ann, "s.toml", text), "_back": "/{id}"}
         )
 
@@ -209,7 +209,7 @@ async def test_an_analyst_acts_only_on_its_own_jobs():
 
         assert "/do/jobs.withdraw" in (await ann.open(f"/jobs/{job}"))[2]
         assert (await ann.open(f"/jobs/{job}/models/0"))[0] == 404
-        assert (await ann.open("/do/jobs.withdraw", {"job": job[:8]}))[0] in (200, 303)
+        assert (await ann.confirm("/do/jobs.withdraw", {"job": job[:8]}))[0] in (200, 303)
         assert (await admin.jobs.get(job))["state"] == "withdrawn"
 
 

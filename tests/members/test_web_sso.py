@@ -200,7 +200,7 @@ async def test_an_absent_groups_claim_is_named_even_if_userinfo_refuses(provider
 async def test_a_person_who_is_identified_by_a_hash_has_a_readable_name(provider):
     async with with_sso(provider.issuer) as (member, login, _):
         browser = await sign_in(login, provider, sub="k3+Zx/9a=", email="", upn="alice@north.example", groups="it")
-        await browser.open("/do/jobs.withdraw", {"job": await proposed(member)})
+        await browser.confirm("/do/jobs.withdraw", {"job": await proposed(member)})
         renamed = await sign_in(login, provider, upn=EVIL)
         async with Member(member.folder.root) as client:
             entries = (await client.audit.trail(person="Alice@north.example"))["entries"]
@@ -245,7 +245,7 @@ async def test_only_an_alias_gives_a_stored_users_name_and_never_their_roles(pro
         after = await sign_in(login, provider)
 
         assert [await who(browser) for browser in (before, after)] == [None, "alice analyst"]
-        assert (await after.open("/do/jobs.withdraw", {"job": job}))[0] in (200, 303)
+        assert (await after.confirm("/do/jobs.withdraw", {"job": job}))[0] in (200, 303)
         assert [user["alias_of"] for user in await user_command(member, "list")] == [None, "alice"]
         for arguments, message in (
             (("add", "sso:alice", "--role", "admin", "--token"), "is an alias of alice"),
@@ -286,7 +286,7 @@ async def test_an_analyst_acts_on_a_job_only_while_assigned(provider):
 
         await user_command(member, "assign", "sso:u1", "--job", job)
 
-        assert (await browser.open("/do/jobs.withdraw", {"job": job}))[0] in (200, 303)
+        assert (await browser.confirm("/do/jobs.withdraw", {"job": job}))[0] in (200, 303)
 
 
 async def test_sign_out_ends_the_session_here_and_at_the_provider(provider):

@@ -96,7 +96,7 @@ async def test_an_amendment_shows_its_changes_first_and_its_refusal_once():
         amendment = (await net.propose(amends=first, quota=7)).hex()
 
         page = (await owner.open(f"/studies/{amendment}"))[2]
-        refused = (await owner.open("/do/studies.refuse", {"study": amendment, "why": "No."}))[2]
+        refused = (await owner.confirm("/do/studies.refuse", {"study": amendment, "why": "No."}))[2]
 
         parts = (f"an amendment to study {first.hex()[:8]}", "7 queries (was: 99", "The rows of the data that you")
         assert page.index(parts[0]) < page.index(parts[1]) < page.index(parts[2])
@@ -128,7 +128,7 @@ async def test_studies_and_queries_are_refused_and_withdrawn():
             ("studies.withdraw", {"study": active}, f"/studies/{active}"),
         ):
             assert f'action="/do/{action}"' in (await owner.open(page))[2]
-            status, _, text = await owner.open(f"/do/{action}", fields | {"why": EVIL})
+            status, _, text = await owner.confirm(f"/do/{action}", fields | {"why": EVIL})
             # Instead of redirecting, a withdrawal says what the others can still do.
             assert (status, "can still finish" in text) == ((200, True) if "withdraw" in action else (303, False))
             after = (await owner.open(page))[2]

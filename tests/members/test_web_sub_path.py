@@ -72,10 +72,11 @@ async def test_forms_are_accepted_from_the_public_origin_and_on_the_listening_ad
     async with served(listen=free_address(), url=URL) as (member, _, browser):
         fields = {"job": await proposed(member), "_back": "/jobs"}
         action, host = f"{PREFIX}/do/jobs.withdraw", urlsplit(ORIGIN).netloc
+        fields = await browser.confirmed(action, fields)
 
         foreign, _, _ = await browser.open(action, fields, Host=host, Origin="https://other.north.example")
         _, headers, _ = await browser.open(action, fields, Host=host, Origin=ORIGIN)
-        direct, _, _ = await browser.open(action, fields)
+        direct, _, _ = await browser.confirm(action, fields[:-1])
 
         assert (foreign, headers["Location"], direct) == (403, f"{PREFIX}/jobs", 422)
         assert (await browser.open(f"{PREFIX}x/jobs"))[0] != 200

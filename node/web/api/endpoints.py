@@ -88,7 +88,7 @@ class Api:
             if "files" in arguments:
                 arguments["files"] = [self._uploads.path(token) for token in arguments["files"]]
             with self._uploads.charging(tokens):
-                result = await perform(request, method, arguments, confirmed, notices, HANDLERS.get(method))
+                result = await perform(request, method, arguments, [confirmed], notices, HANDLERS.get(method))
             reply = await run_in_thread(partial(success, request, method, result, notices))
         except Exception as error:
             # `failure` logs a bug, and replies without its message.

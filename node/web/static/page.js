@@ -1,7 +1,7 @@
-// Localizes times, uploads files, keeps choices across live updates, and warns when those stop.
+// Localizes times, and warns when live updates stop.
 "use strict";
 
-const UPLOADS = new URL("../uploads/", document.currentScript.src);
+const QUIET_ATTEMPTS_MAX = 4; // To reconnect. They take about 8 seconds.
 const language = document.documentElement.lang;
 const moment = new Intl.DateTimeFormat(language, { dateStyle: "medium", timeStyle: "short" });
 const second = new Intl.DateTimeFormat(language, { dateStyle: "medium", timeStyle: "medium" });
@@ -28,64 +28,24 @@ function show() {
   showCharts();
 }
 
-// Files are uploaded separately first, because a form that needs confirmation is submitted twice.
-async function send(event) {
-  const form = event.target;
-  if (form.method !== "post") return;
-  const button = event.submitter ?? form.querySelector("button");
-  const files = [...form.querySelectorAll("input[type=file]")].filter((input) => input.files.length);
-  setTimeout(() => { button.disabled = true; });
-  addKey(form);
-  if (!files.length) return;
-  event.preventDefault();
-  for (const input of files) {
-    try {
-      const value = await upload(input.files[0]);
-      input.replaceWith(Object.assign(document.createElement("input"), { type: "hidden", name: input.name, value }));
-    } catch (error) {
-      input.setCustomValidity(error.message);
-      input.reportValidity();
-      input.addEventListener("change", () => input.setCustomValidity(""), { once: true });
-      setTimeout(() => { button.disabled = false; });
-      return;
-    }
-  }
-  form.submit();
+// A restart ends all sessions, and may change the port, so the daemon may never answer at this address again.
+function showConnection(state) {
+  for (const notice of document.querySelectorAll(".connection")) notice.hidden = notice.id !== state;
 }
 
-// Reloading a proxy's error page sends the same key again, and the daemon then doesn't repeat the action.
-function addKey(form) {
-  form.querySelector("input[name=_key]")?.remove();
-  const value = crypto.getRandomValues(new Uint32Array(4)).join("-");
-  form.append(Object.assign(document.createElement("input"), { type: "hidden", name: "_key", value }));
+function onStreamError({ detail }) {
+  if (detail.status === 401 || detail.status === 403) showConnection("signed-out");
+  else showConnection(detail.connection?.attempt >= QUIET_ATTEMPTS_MAX ? "unreachable" : "stale");
 }
 
-async function upload(file) {
-  const answer = await fetch(UPLOADS + encodeURIComponent(file.name), { method: "POST", body: file });
-  const text = await answer.text();
-  if (answer.ok) return text;
-  // HTTP/2 has no status text, and an empty message would not be shown.
-  const isOurs = text && answer.headers.get("Content-Type")?.startsWith("text/plain");
-  throw new Error(isOurs ? text : `HTTP ${answer.status} ${answer.statusText}`);
+// The server never sees the fragment, which names the open tab.
+function keepFragment({ currentTarget: link }) {
+  link.hash = location.hash;
 }
 
-// A live update that adds or removes an option would otherwise select another one. If the chosen one is gone, none is.
-let choices = [];
-document.addEventListener("htmx:before:swap", () => {
-  choices = [...document.querySelectorAll("select[id]")].map(({ id, value }) => [id, value]);
-});
-document.addEventListener("htmx:after:swap", () => {
-  for (const [id, value] of choices) {
-    const select = document.getElementById(id);
-    if (select && select.value !== value) select.value = value;
-  }
-});
-
-const stale = document.getElementById("stale");
 document.addEventListener("htmx:after:swap", show);
-document.addEventListener("htmx:sse:error", () => { stale.hidden = false; });
-document.addEventListener("htmx:sse:after:connection", () => { stale.hidden = true; });
-document.addEventListener("submit", send);
-addEventListener("pageshow", () => document.querySelectorAll("button").forEach((button) => { button.disabled = false; }));
+document.addEventListener("htmx:sse:error", onStreamError);
+document.addEventListener("htmx:sse:after:connection", () => showConnection("connected"));
+document.querySelectorAll(".languages a").forEach((link) => link.addEventListener("click", keepFragment));
 setInterval(showTimes, 1000);
 show();

@@ -87,4 +87,5 @@ async def test_two_people_approve_after_resolving_a_missing_code(open_link, tmp_
         await ana.page.locator("summary", has_text="Refuse the job").click()
         await ana.page.get_by_label("Reason").fill("We changed our mind.")
         await ana.page.get_by_role("button", name="Refuse").click()
+        await ana.page.get_by_role("button", name="Yes", exact=True).click()
         await ana.page.get_by_text("m1 refused: We changed our mind.").wait_for()

@@ -162,6 +162,7 @@ async def test_an_officer_reviews_approves_audits_and_stops_a_study(hospitals, o
     await page.get_by_label("Reason").fill("The ethics approval has ended.")
     await dana.picture("stop", ".acts", ".acts")
     await dana.press("button", "Withdraw")
+    await dana.press("button", "Yes")
     await dana.press("link", "Continue")
     await page.get_by_text("The ethics approval has ended.").wait_for()
 

@@ -46,8 +46,11 @@ def file(name, content):
 
 async def vote(page, button):
     """Vote, and return to the members. While the newcomer's daemon is starting, a page with a note comes first."""
+    await page.get_by_role("button", name=button, exact=True).click()
+    yes = page.get_by_role("button", name="Yes", exact=True)
+    await yes.wait_for()
     async with page.expect_navigation():
-        await page.get_by_role("button", name=button, exact=True).click()
+        await yes.click()
     await page.goto(urljoin(page.url, "/members"))
 
 
@@ -120,6 +123,7 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
     await page.get_by_text("Propose a job file").click()
     await page.get_by_label("Job file").set_input_files(file("job.json", json.dumps(JOB).encode()))
     await page.get_by_role("button", name="Propose").click()
+    await page.get_by_role("button", name="Yes", exact=True).click()
     await page.get_by_role("heading", name="Who falls ill").wait_for()
     for org, member in zip(ORGS, members, strict=True):
         await member.page.get_by_role("link", name="Overview").click()

@@ -83,6 +83,7 @@ async def test_a_study_is_proposed_and_approved_with_an_upload_and_with_a_data_s
     await east.page.get_by_text("Propose a study").click()
     await east.page.get_by_label("Study file").set_input_files(tmp_path / "study.toml")
     await east.page.get_by_role("button", name="Propose").click()
+    await east.page.get_by_role("button", name="Yes", exact=True).click()
     await east.page.get_by_text("the catalog has no table of east").wait_for()
     await east.page.get_by_role("link", name="Continue").click()
     await east.page.get_by_label("Data file").set_input_files(rows)

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from unittest.mock import patch
 
 from node.app.operations.table import OPERATIONS, form_actions
-from node.web.actions import EITHER
+from node.web.fields import EITHER
 from node.web.i18n import Translations, catalogue
 
 UNDEFINED = re.compile(

@@ -7,7 +7,7 @@ from urllib.parse import urldefrag, urlencode, urljoin, urlsplit
 
 import httpx2
 
-from node.web.actions import BACK, KEY, SEEN
+from node.web.fields import BACK, KEY, SEEN
 from node.web.i18n import COOKIE
 from tests.tools.crawl.checks import form_faults, operation_of, text_faults, untranslated_texts
 from tests.tools.crawl.document import Document

@@ -1,0 +1,279 @@
+"""The dashboard's own question before an action that is public, shares rows or destroys something.
+
+Every form in the table of operations gets one, unless it is listed in `ASKED_ELSEWHERE` or `HARMLESS`. So a new form is
+safe by default, and only needs its sentence in `WORDS`. The question names the object in the form's first required
+field, and states what the ledger says about it now. If that changes before the user answers, the digest differs, and
+the user is asked again. Programs that use the HTTP API are never asked these questions.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from node.api import InvalidArgument, Member, Question
+from node.api.study.text import WITHOUT_ALLOWED
+from node.app.operations.table import OPERATIONS
+from node.app.text.motions import motion_text
+from node.app.text.query_text import query_text
+from node.app.text.words import word
+from node.base.config_files import parse_toml, read_config
+from node.base.errors import EXPLAINED
+from node.base.messages import Message
+from node.base.threads import run_in_thread
+from node.base.types import is_org_id
+from node.edge.storage import read_card
+
+ASKED_ELSEWHERE: Final = frozenset(
+    (
+        *("agreements.draft", "agreements.sign", "approvals.confirm", "contracts.deploy", "contracts.upgrade"),
+        *("data.add", "data.erase", "data.exclude", "data.rebuild", "data.remove", "data.resume"),
+        *("jobs.approve", "linkages.approve", "linkages.propose", "member.purge", "permits.confirm"),
+        *("requests.ask", "requests.grant", "requests.refuse", "sharing.authorize", "sharing.fetch"),
+        *("stats.approve", "studies.allow_without", "studies.approve"),
+        # The draft's review is its question, and the handler refuses a draft that differs from it.
+        "jobs.propose_draft",
+    )
+)
+"""Their client method asks before it acts."""
+HARMLESS: Final = frozenset(
+    ("agreements.check_document", "jobs.new", "models.predict_here", "models.restore", "network.invite")
+)
+"""These publish, share and destroy nothing."""
+
+_PUBLIC: Final = "All members will see this, and the ledger keeps it permanently."
+_ENDS_JOB: Final = "This ends the job for all members."
+_NOT_RECALLED: Final = "Data that was already fetched cannot be recalled."
+_ANY_WORK: Final = "The program may then run here in any job or task, without another review."
+WORDS: Final[Mapping[str, tuple[str, ...]]] = {
+    "agreements.withdraw": ("End the agreement “{name}” for all parties?", _NOT_RECALLED, _PUBLIC),
+    "approvals.discard": ("Discard the first approval of {name}?",),
+    "jobs.abandon": ("Give up the trees of the job “{name}”?", "The job then has no model. This cannot be undone."),
+    "jobs.continue_from": ("Propose to continue the job “{name}”?", _PUBLIC),
+    "jobs.evaluate": ("Propose to evaluate the model of “{name}”?", "The participants receive the model.", _PUBLIC),
+    "jobs.leave": ("Leave the job “{name}”?", _PUBLIC),
+    "jobs.propose": ("Propose the job “{name}”?", _PUBLIC),
+    "jobs.propose_again": ("Propose the job “{name}” again?", _PUBLIC),
+    "jobs.refuse": ("Refuse the job “{name}”?", _ENDS_JOB, _PUBLIC),
+    "jobs.start": ("Start the job “{name}” without the members that have not approved it?", _PUBLIC),
+    "jobs.stop": ("Stop the job “{name}”?", _ENDS_JOB, _PUBLIC),
+    "jobs.withdraw": ("Withdraw the proposal of the job “{name}”?", _ENDS_JOB, _PUBLIC),
+    "linkages.refuse": ("Refuse the linkage of {name}?", _PUBLIC),
+    "linkages.stop": ("Stop the linkage of {name}?", _PUBLIC),
+    "network.admit": ("Vote to admit {name}?", _PUBLIC),
+    "network.remove": ("Vote to remove {name} from the network?", _PUBLIC),
+    "network.support": ("Vote in favour of the motion “{name}”?", _PUBLIC),
+    "network.suspend": ("Vote to suspend {name}?", _PUBLIC),
+    "network.withdraw": ("Withdraw your vote for the motion “{name}”?", _PUBLIC),
+    "permits.accept": ("Let the job “{name}” go on despite the findings on your data?",),
+    "permits.stop": ("Stop the permit “{name}”?", "It ends at once. All members can see that."),
+    "permits.stop_data": ("Stop all use of the data set {name}?", _NOT_RECALLED, _PUBLIC),
+    "programs.allow": ("Allow the program of the job “{name}”?", _ANY_WORK),
+    "programs.allow_task": ("Allow the program of the task “{name}”?", _ANY_WORK),
+    "requests.cancel": ("Withdraw the request of {name}?", "If it was granted, the grant ends too.", _PUBLIC),
+    "requests.revoke": ("Revoke the grant to {name}?", _NOT_RECALLED, _PUBLIC),
+    "resources.lease": ("Lease these resources for {name}?", _PUBLIC),
+    "resources.offer_machine": ("Offer these resources of {name} to other members?", _PUBLIC),
+    "resources.release": ("End the lease of {name}?", _PUBLIC),
+    "resources.withdraw": ("Withdraw the offer of {name}?", _PUBLIC),
+    "sharing.unauthorize": ("End this member's access to {name}?", _NOT_RECALLED, _PUBLIC),
+    "stats.cancel": ("Cancel the query “{name}”?", "It still counts against the quota.", _PUBLIC),
+    "stats.refuse": ("Refuse the query “{name}”?", _PUBLIC),
+    "studies.propose": ("Propose the study “{name}”?", _PUBLIC),
+    "studies.refuse": ("Refuse the study “{name}”?", _PUBLIC),
+    "studies.withdraw": ("Withdraw from the study “{name}”?", _PUBLIC),
+    "tasks.approve": ("Approve the task “{name}”?", _ANY_WORK),
+    "tasks.refuse": ("Refuse the task “{name}”?",),
+    "tasks.retry": ("Run the failed and missing items of the task “{name}” again?", _PUBLIC),
+    "tasks.review": (
+        "Release the results of the task “{name}”?",
+        "They can contain your rows, and cannot be recalled.",
+    ),
+    "tasks.stop": ("Stop the task “{name}”?", _PUBLIC),
+}
+"""Each action's question, followed by its effects."""
+WITHHOLD: Final = ("Withhold the results of the task “{name}”?",)
+UNWORDED: Final = ("Go on with this action on {name}?",)
+LABELS: Final = {
+    "to": "Member",
+    "code": "Verification code",
+    "rounds": "Additional training rounds",
+    "participants": "Participants",
+    "without": "Without",
+    "length": "Duration",
+    "cpu": "CPU cores",
+    "gpu": "GPUs",
+    "memory": "Memory",
+    "storage": "Storage",
+    "bandwidth": "Bandwidth",
+    "orgs": "Members",
+    "why": "Reason (visible to all members)",
+}
+"""The entries that a question repeats."""
+OPTIONS: Final = {
+    "with_derived": "This also stops the same members' use of derived data sets, such as joins.",
+    "allow_without_me": WITHOUT_ALLOWED,
+}
+"""The effects of checkboxes."""
+
+_Subject = tuple[str, Mapping[str, str]]
+"""An object's name, and those facts about it, by label, on which the action's meaning depends."""
+
+
+@dataclass(frozen=True, slots=True)
+class Confirmation(Question):
+    """A question of the dashboard itself. Its `rows` describe the object, and are not what gets published."""
+
+
+async def confirmation(member: Member, action: str, arguments: Mapping[str, Any]) -> Confirmation | None:
+    """The question to ask before the client's method is called. Raises `ExplainedError` if the object is unknown."""
+    if action in ASKED_ELSEWHERE or action in HARMLESS:
+        return None
+    if action == "network.admit" and "code" not in arguments:
+        return None  # The client asks, to show the card's code.
+    sentences = WORDS.get(action, UNWORDED)
+    if action == "tasks.review" and not arguments["release"]:
+        sentences = WITHHOLD
+    name, facts = await _subject(member, action, arguments)
+    entries = {label: _listed(arguments[field]) for field, label in LABELS.items() if arguments.get(field)}
+    effects = [*sentences[1:], *(effect for field, effect in OPTIONS.items() if arguments.get(field))]
+    return Confirmation(
+        rows=(*facts.items(), *entries.items()),
+        words=Message.of(sentences[0], name=name),
+        notes=tuple(map(word, effects)),
+    )
+
+
+async def _subject(member: Member, action: str, arguments: Mapping[str, Any]) -> _Subject:
+    field = next(iter(OPERATIONS[action].form_fields().required), "")
+    # A held job's permit has the job's id.
+    describe = _job if action == "permits.accept" else SUBJECTS.get(field)
+    if describe is None:
+        return (await member.status())["org"], {}
+    return await describe(member, str(arguments[field]))
+
+
+def _listed(value: object) -> str:
+    return ", ".join(value) if isinstance(value, list) else str(value)
+
+
+def _identity(record: Mapping[str, Any]) -> dict[str, str]:
+    """Names need not be unique."""
+    return {"Id": record["id"][:8], "State": word(record["state"])}
+
+
+async def _as_given(member: Member, name: str) -> _Subject:
+    return name, {}
+
+
+async def _job(member: Member, model: str) -> _Subject:
+    job = await member.jobs.get(model.partition("/")[0])
+    facts = {**_identity(job), "Proposed by": job["proposer"]}
+    if job["state"] == "proposed":
+        facts["Approved by"] = ", ".join(job["approved"])
+    return job["name"], facts
+
+
+async def _study(member: Member, id_: str) -> _Subject:
+    study = await member.studies.get(id_)
+    return study["name"], {**_identity(study), "Proposed by": study["proposer"]}
+
+
+async def _query(member: Member, id_: str) -> _Subject:
+    query = await member.stats.get(id_)
+    return query_text(query["query"], with_cost=False), _identity(query)
+
+
+async def _task(member: Member, id_: str) -> _Subject:
+    task = await member.tasks.get(id_)
+    return task["name"], {"Id": task["id"][:8], "Member": task["owner"]}
+
+
+async def _submission(member: Member, id_: str) -> _Subject:
+    for one in await member.tasks.submissions():
+        if one["id"].startswith(id_):
+            return one["name"], {"Id": one["id"][:8], "Data whose rows it reads": ", ".join(one["own_data"])}
+    return id_[:8], {}
+
+
+async def _lease(member: Member, id_: str) -> _Subject:
+    lending = await member.resources.get()
+    for lease in (*lending["leases"], *lending["waiting"]):
+        if lease["id"].startswith(id_):
+            return lease["holder"], {"Id": lease["id"][:8], "Provider": lease["provider"] or ""}
+    return id_[:8], {}
+
+
+async def _linkage(member: Member, id_: str) -> _Subject:
+    linkage = await member.linkages.get(id_)
+    return Message.of("{one} and {other}", one=linkage["proposer"], other=linkage["partner"]), _identity(linkage)
+
+
+async def _agreement(member: Member, id_: str) -> _Subject:
+    agreement = await member.agreements.get(id_)
+    return agreement["title"], {**_identity(agreement), "Parties": ", ".join(agreement["parties"])}
+
+
+async def _request(member: Member, id_: str) -> _Subject:
+    request = await member.requests.get(id_)
+    name = Message.of("{member} for {data}", member=request["requester"], data=request["data"])
+    return name, _identity(request)
+
+
+async def _permit(member: Member, id_: str) -> _Subject:
+    # A stop must also work if the permits cannot be listed.
+    with suppress(*EXPLAINED):
+        for permit in await member.permits.list():
+            if permit["id"].startswith(id_):
+                parties = {"Data": ", ".join(permit["data"]), "Recipients": ", ".join(permit["recipients"])}
+                return permit["title"], {"Permit": word(permit["kind"]), **_identity(permit), **parties}
+    return id_[:8], {}
+
+
+async def _approval(member: Member, id_: str) -> _Subject:
+    for first in await member.approvals.list():
+        if first["id"].startswith(id_):
+            return first["what"], {"Approved by": first["first"]}
+    raise InvalidArgument("This no longer waits for a second approver.")
+
+
+async def _motion(member: Member, id_: str) -> _Subject:
+    motion = await member.network.motion(id_)
+    return motion_text(motion), {"Verification code": motion["code"] or ""}
+
+
+async def _card(member: Member, card: str) -> _Subject:
+    if is_org_id(card):
+        return card, {}
+    return (await run_in_thread(lambda: read_card(Path(card)))).body.org, {}
+
+
+async def _file(member: Member, path: str) -> _Subject:
+    """A job or study file. The client's method reports what is wrong with it."""
+    file = Path(path)
+    name = file.name
+    with suppress(ValueError, *EXPLAINED):
+        content = await run_in_thread(lambda: read_config(file))
+        name = str(parse_toml(content.decode("utf-8-sig")).get("name", name))
+    return name, {"File": file.name}
+
+
+SUBJECTS: Final[Mapping[str, Callable[[Member, str], Awaitable[_Subject]]]] = {
+    **dict.fromkeys(("name", "org"), _as_given),
+    **dict.fromkeys(("job", "model", "which"), _job),
+    "agreement": _agreement,
+    "approval": _approval,
+    "card": _card,
+    "file": _file,
+    "lease": _lease,
+    "linkage": _linkage,
+    "motion": _motion,
+    "permit": _permit,
+    "query": _query,
+    "request": _request,
+    "study": _study,
+    "submission": _submission,
+    "task": _task,
+}
+"""Describes an action's object, by the name of its field. Without such a field, the object is this member."""
