@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.base.errors import ExplainedError
+from node.base.messages import SENTENCE, Message
 
 
 class OversizedError(ExplainedError):
@@ -11,10 +12,17 @@ class OversizedError(ExplainedError):
 
     def __init__(self, limit: int, unit: str, advice: str) -> None:
         super().__init__(limit, unit, advice)
-        amount = f"{limit:,} {unit}"
+        count = limit
+        shown_unit = unit
         if unit.startswith("bytes") and limit >= 1 << 20:
-            amount = f"{limit >> 20:,} MiB{unit.removeprefix('bytes')}"
-        self._message = f"exceeds the limit of {amount}: {advice}"
+            count = limit >> 20
+            shown_unit = f"MiB{unit.removeprefix('bytes')}"
+        self._message = Message.of(
+            "exceeds the limit of {count:,} {unit}: {advice}",
+            count=count,
+            unit=Message(shown_unit, name=SENTENCE),
+            advice=Message(advice, name=SENTENCE),
+        )
 
     def __str__(self) -> str:
         return self._message

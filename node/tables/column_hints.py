@@ -57,12 +57,30 @@ def resolve_hints(file: str, names: Sequence[str], read_as: ReadAs) -> ColumnHin
             codes.append(code)
     for column, value in read_as.real:
         if value in map(parse_number, missing.get(_column_named(file, names, column), ())):
-            raise TableError(f"{value:.15g} in {column} is declared both missing and real: remove one of the options")
+            raise TableError(
+                Message.of(
+                    "{value:.15g} in {column} is declared both missing and real: remove one of the options",
+                    value=value,
+                    column=column,
+                )
+            )
     return ColumnHints(missing, frozenset(_column_named(file, names, column) for column in read_as.excel_dates))
 
 
 def _column_named(file: str, names: Sequence[str], column: str) -> str:
     if matching := match_names([column], names):
         return next(iter(matching))
-    closest = "".join(f"; the closest one is {name!r}" for name in get_close_matches(column, names, n=1, cutoff=0))
-    raise TableError(f"{file} has no column {column!r}, which --missing, --real or --read-as names{closest}")
+    closest = Message(
+        *(
+            Message.of("; the closest one is {name}", name=repr(name))
+            for name in get_close_matches(column, names, n=1, cutoff=0)
+        )
+    )
+    raise TableError(
+        Message.of(
+            "{file} has no column {column}, which --missing, --real or --read-as names{closest}",
+            file=file,
+            column=repr(column),
+            closest=closest,
+        )
+    )

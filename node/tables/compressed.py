@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import BinaryIO, cast
 
 from node.base.file_limits import UNPACKED
+from node.base.messages import Message
 from node.tables.errors import TableError, reporting_limits
 from node.tables.sources import GZIP_MAGIC, TableSource, kind_by_magic
 
@@ -49,12 +50,20 @@ def unpacked(source: TableSource) -> TableSource:
                 size_bytes += len(piece)
                 UNPACKED.require(size_bytes, source.size_bytes, "decompress it first, for example with gunzip")
     except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-        raise TableError(f"{source.name} is damaged or incomplete ({error}): copy or export it again") from error
+        raise TableError(
+            Message.of(
+                "{file} is damaged or incomplete ({reason}): copy or export it again", file=source.name, reason=error
+            )
+        ) from error
     return replace(source, size_bytes=size_bytes, open=open_text)
 
 
 def _require_text(name: str, first: bytes) -> None:
     if first.startswith(_R_MAGIC):
-        raise TableError(f"{name} is in R's own format, which Lepton doesn't read: export it in R with write.csv")
+        raise TableError(
+            Message.of(
+                "{file} is in R's own format, which Lepton doesn't read: export it in R with write.csv", file=name
+            )
+        )
     if kind_by_magic(first) or first.startswith(GZIP_MAGIC) or first[_TAR_MAGIC] == b"ustar":
-        raise TableError(f"{name} is compressed, and contains no text table: decompress it first")
+        raise TableError(Message.of("{file} is compressed, and contains no text table: decompress it first", file=name))

@@ -34,6 +34,7 @@ from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, Numbers, R
 from node.tables.read_as import ReadAs
 from node.tables.records import OPEN_QUOTE, rows_end, split_at_rows
 from node.tables.sources import TableSource
+from node.tables.text_format import TextFormat
 
 HEAD_BYTES = 1 << 18
 """How much of the file is searched for the separator and the header line, unless its rows are very long."""
@@ -68,6 +69,8 @@ def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
     names = tuple(map(unescape_formula, layout.names))
     # Blank lines have no number.
     lines_above = sum(map(bool, records[: layout.first_row_index]))
+    with source.open() as file:
+        text_format = TextFormat.of_file(file.read(len(codecs.BOM_UTF32)), head, encoding, separator)
 
     def batches() -> Iterator[Batch]:
         pieces = text_pieces(source, encoding)
@@ -87,6 +90,7 @@ def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
         meanings=dict(zip(names, layout.meanings, strict=False)),
         copy=lambda kept: _copy(source, encoding, separator, layout, kept),
         lines=lambda numbers: numbers + lines_above,
+        text_format=text_format,
     )
 
 
@@ -164,7 +168,7 @@ def _batches(
         numbers = np.delete(np.arange(1, count + 1, dtype=np.int64), [row.number - 1 for row in ragged]) + rows_before
         rows_before += count
         if has_unclosed_quote:
-            raise TableError(f"{name}, row {rows_before}: {OPEN_QUOTE}")
+            raise TableError(Message.of("{file}, row {row}: {reason}", file=name, row=rows_before, reason=OPEN_QUOTE))
         has_breaks = b'"' in rows and rows.count(b"\n") >= count + rows.endswith(b"\n")
         doubts = _swallowed_rows(table, numbers, separator) if has_breaks else {}
         if not doubts and b'\\"' in rows and re.search(rb'\\"\w', rows):
@@ -202,8 +206,10 @@ def _swallowed_rows(table: pa.RecordBatch, numbers: Numbers, separator: str) -> 
 
 
 def _width_mismatch(row: csv.InvalidRow) -> str:
-    return (
-        f"{row.actual_columns} {'cell' if row.actual_columns == 1 else 'cells'}; the header has {row.expected_columns}"
+    if row.actual_columns == 1:
+        return Message.of("1 cell; the header has {expected}", expected=row.expected_columns)
+    return Message.of(
+        "{count} cells; the header has {expected}", count=row.actual_columns, expected=row.expected_columns
     )
 
 
@@ -237,10 +243,20 @@ def _parse_rows(
     except pa.ArrowInvalid as error:
         if len(ragged) > BROKEN_MAX:
             raise TableError(
-                f"{name} has more than {BROKEN_MAX} unreadable rows, such as row {rows_before + ragged[0].number} with "
-                f"{_width_mismatch(ragged[0])}: check the file format"
+                Message.of(
+                    "{file} has more than {limit} unreadable rows, such as row {row} with {reason}: check the "
+                    "file format",
+                    file=name,
+                    limit=BROKEN_MAX,
+                    row=rows_before + ragged[0].number,
+                    reason=_width_mismatch(ragged[0]),
+                )
             ) from error
-        raise TableError(f"{name}, after row {rows_before}: {str(error).splitlines()[0]}") from error
+        raise TableError(
+            Message.of(
+                "{file}, after row {row}: {reason}", file=name, row=rows_before, reason=str(error).splitlines()[0]
+            )
+        ) from error
     (batch,) = table.combine_chunks().to_batches() or [pa.RecordBatch.from_pylist([], schema=table.schema)]
     if b"'" not in rows:
         return batch

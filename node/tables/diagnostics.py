@@ -3,6 +3,8 @@
 import re
 from collections.abc import Iterable
 
+from node.base.messages import Message
+
 _NUMBER = "[+-]?[0-9][0-9.,' \u2019\u00a0\u2009\u202f]*"
 _BOUND = rf"[<>\u2264\u2265]=? ?{_NUMBER}"
 _RANGE = rf">?{_NUMBER}((-|\u2013|\u2014|~|to|bis) ?(<=?|\u2264)? ?{_NUMBER}|\+)"
@@ -10,22 +12,22 @@ _UNIT = r"[^\d]{0,12}"
 _CURRENCY_CODE = "[A-Z]{3}(?!0[0-9]|[0-9]{5})"
 """As in EUR250. With a leading zero or a long run of digits, as in PAT007 and NID1000003, it is an id's prefix."""
 _CAUSES = (
-    (_BOUND, "it is a bound, such as a detection limit: enter a number or leave it empty"),
-    (r"=.+", "it is a formula: save its result"),
-    (r"#{3,}", "its column was too narrow in the spreadsheet: widen it and save the file again"),
-    (rf"\({_NUMBER}\)|{_NUMBER}-", "write negative numbers with a leading minus sign"),
+    (_BOUND, Message.of("it is a bound, such as a detection limit: enter a number or leave it empty")),
+    (r"=.+", Message.of("it is a formula: save its result")),
+    (r"#{3,}", Message.of("its column was too narrow in the spreadsheet: widen it and save the file again")),
+    (rf"\({_NUMBER}\)|{_NUMBER}-", Message.of("write negative numbers with a leading minus sign")),
     (
         r"[0-9]{1,2}([./ -])([0-9]{1,2}|[A-Za-z]{3,9})\1[0-9]{1,2}([ T:].*)?",
-        "its year has two digits: write all four",
+        Message.of("its year has two digits: write all four"),
     ),
     (
         "(19|20)[0-9]{6}([ T].*)?|[1-5][0-9]{4}([.][0-9]+)?|[0-9]{10}|[0-9]{13}",
-        "it may be a date without separators, or a serial date: save dates in the form 2024-01-31",
+        Message.of("it may be a date without separators, or a serial date: save dates in the form 2024-01-31"),
     ),
     (
         rf"{_NUMBER}[^\W\d_\s%\u00b0/][^\s\d]{{0,11}}|{_NUMBER}[%\u2030\u00b0\u20ac$\u00a3\u00a5][^\s\d]{{0,11}}"
         rf"|({_CURRENCY_CODE}|[\u20ac$\u00a3\u00a5]) ?{_NUMBER}",
-        "the number has a unit: strip it with lepton data convert --read-as unit=TEXT (such as unit=kg)",
+        Message.of("the number has a unit: strip it with lepton data convert --read-as unit=TEXT (such as unit=kg)"),
     ),
 )
 

@@ -19,10 +19,6 @@ from node.tables.sources import TableSource
 
 PIECE_BYTES = 2 << 20
 UTF_8: Final = ("utf-8", "utf-8-sig")
-_ADVICE: Final = (
-    "Save it as UTF-8, or name its encoding, such as with {--read-as encoding=cp1252} (Western Europe), "
-    "{--read-as encoding=cp1250} (Central Europe) or {--read-as encoding=utf-16}"
-)
 
 
 def choose_encoding(source: TableSource, read_as: ReadAs) -> str:
@@ -36,12 +32,18 @@ def choose_encoding(source: TableSource, read_as: ReadAs) -> str:
     if line is None:
         return "utf-8-sig" if has_mark else "utf-8"
     if has_mark:
-        template = "{file} is marked as UTF-8, but line {line} is not. Correct that line, or export the file again"
-        raise UnknownEncoding(Message.error("encoding-mixed", template, file=source.name, line=line))
+        raise UnknownEncoding(
+            Message.error(
+                "encoding-mixed",
+                "{file} is marked as UTF-8, but line {line} is not. Correct that line, or export the file again",
+                file=source.name,
+                line=line,
+            )
+        )
     fallback = codecs.lookup(read_as.fallback_encoding or source.encoding or "utf-8").name
     # In private work, a byte in one row must not change the text of the others.
     if named or fallback in UTF_8 or (read_as.is_cellwise and line > 1):
-        raise undecodable(f"{source.name}, line {line},", "UTF-8")
+        raise undecodable(_place(source, line), "UTF-8")
     return _plausible(source, fallback)
 
 
@@ -50,7 +52,7 @@ def _plausible(source: TableSource, encoding: str) -> str:
     with source.open() as file:
         text = file.read(1 << 12).decode(encoding, "replace")
     if "\0" in "".join(text.splitlines()[:1]):
-        raise undecodable(f"{source.name}, line 1,", encoding)
+        raise undecodable(_place(source, 1), encoding)
     return encoding
 
 
@@ -93,14 +95,27 @@ def text_pieces(source: TableSource, encoding: str) -> Iterator[tuple[bytes, int
             except UnicodeError as error:
                 unread_bytes = len(error.object) - error.start if isinstance(error, UnicodeDecodeError) else len(piece)
                 line = _line_at(source, encoding, done_bytes - unread_bytes)
-                raise undecodable(f"{source.name}, line {line},", encoding) from error
+                raise undecodable(_place(source, line), encoding) from error
             yield text.removeprefix(codecs.BOM_UTF8) if is_first else text, done_bytes
 
 
 def undecodable(place: str, encoding: str) -> UnknownEncoding:
     """The error for text that is not in this encoding. It quotes nothing, because the text may be private."""
-    template = "{place} has text that is not {encoding}. " + _ADVICE
-    return UnknownEncoding(Message.error("encoding-unknown", template, place=place, encoding=encoding))
+    return UnknownEncoding(
+        Message.error(
+            "encoding-unknown",
+            "{place} has text that is not {encoding}. Save it as UTF-8, or name its encoding, such as with "
+            "{--read-as encoding=cp1252} (Western Europe), {--read-as encoding=cp1250} (Central Europe), "
+            "{--read-as encoding=gb18030} (Simplified Chinese, also for GBK), {--read-as encoding=cp950} (Traditional "
+            "Chinese, Big5) or {--read-as encoding=utf-16}",
+            place=place,
+            encoding=encoding,
+        )
+    )
+
+
+def _place(source: TableSource, line: int) -> str:
+    return Message.of("{file}, line {line},", file=source.name, line=line)
 
 
 def _line_at(source: TableSource, encoding: str, offset: int) -> int:

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 from node.base.errors import ExplainedError
 from node.base.file_limits import OversizedError
+from node.base.messages import Message
 
 
 class TableError(ExplainedError):
@@ -25,4 +26,4 @@ def reporting_limits(name: str) -> Iterator[None]:
     try:
         yield
     except OversizedError as error:
-        raise TableError(f"{name} {error}") from error
+        raise TableError(Message(name, " ", str(error))) from error

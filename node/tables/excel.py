@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from openpyxl.cell import WriteOnlyCell
 
+from node.base.messages import Message
 from node.tables.errors import TableError
 
 DIGITS_MAX: Final = 15
@@ -37,7 +38,7 @@ def excel_cell(sheet: Any, value: Any) -> Any:
         case datetime.date() | datetime.time() if not _is_excel_time(value):
             return _text_cell(sheet, str(value))
         case list() | dict():
-            raise TableError("Excel cannot hold lists or structs: drop the column, or write a Parquet file")
+            raise TableError(Message.of("Excel cannot hold lists or structs: drop the column, or write a Parquet file"))
         case _:
             return value
 
@@ -60,7 +61,11 @@ def _unescaped(match: re.Match[str]) -> str:
 def _text_cell(sheet: Any, text: str) -> Any:
     escaped = _TO_ESCAPE.sub(lambda match: f"_x{ord(match[0]):04X}_", text)
     if len(escaped) > CHARACTERS_MAX:
-        raise TableError(f"an Excel cell holds at most {CHARACTERS_MAX:,} characters: write a CSV or Parquet file")
+        raise TableError(
+            Message.of(
+                "an Excel cell holds at most {limit:,} characters: write a CSV or Parquet file", limit=CHARACTERS_MAX
+            )
+        )
     cell = WriteOnlyCell(sheet, escaped)
     # Otherwise text that begins with = would become a formula.
     cell.data_type = "s"
@@ -80,7 +85,9 @@ def _decoded(value: bytes) -> str:
     try:
         return value.decode()
     except UnicodeDecodeError as error:
-        raise TableError("Excel cannot hold binary data: drop the column, or write a Parquet file") from error
+        raise TableError(
+            Message.of("Excel cannot hold binary data: drop the column, or write a Parquet file")
+        ) from error
 
 
 def _is_too_long(number: Decimal) -> bool:

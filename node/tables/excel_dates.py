@@ -57,7 +57,7 @@ def why_serial_dates(column: str, cells: Any) -> str:
     if not len(values) or len(plausible) < 0.95 * len(values):
         return ""
     first, last = from_serials(pa.array([plausible.min(), plausible.max()]), "date32[day]").to_pylist()
-    return f"{first} to {last}"
+    return Message.of("{low} to {high}", low=first, high=last)
 
 
 def date_type(file: str, column: str, batches: Iterable[tuple[Any, Numbers]], real: Collection[float]) -> str:
@@ -73,8 +73,13 @@ def date_type(file: str, column: str, batches: Iterable[tuple[Any, Numbers]], re
         invalid = pc.index(pc.and_(pc.is_valid(plain(cells)), pc.is_null(times)), True).as_py()
         if invalid >= 0:
             raise TableError(
-                f"{file}, column {column}, row {rows[invalid]}: not an Excel serial date, such as 45292 "
-                "(2024-01-01). Correct the cell, or declare its value with --read-as missing=COLUMN=CODE"
+                Message.of(
+                    "{file}, column {column}, row {row}: not an Excel serial date, such as 45292 (2024-01-01). "
+                    "Correct the cell, or declare its value with --read-as missing=COLUMN=CODE",
+                    file=file,
+                    column=column,
+                    row=rows[invalid],
+                )
             )
         has_times |= bool(pc.any(pc.not_equal(times, pc.floor_temporal(times, unit="day"))).as_py())
         counts = pc.value_counts(pc.floor(typed("number", plain(cells))[0].drop_null()))

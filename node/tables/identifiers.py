@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from node.base.column_names import NUMBER_WORDS, is_named_as_quantity
+from node.base.messages import Message
 from node.tables.drafting import CATEGORIES_MAX, DraftColumn
 from node.tables.excel_dates import is_named_as_date
 from node.tables.matching import name_words
@@ -61,9 +62,13 @@ def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
     if (column.type not in ("integer", "text") and not is_long) or distinct <= 2:
         return ""
     is_unique = distinct == column.values >= IDENTIFIER_ROWS_MIN
-    unique = f"all {distinct:,} values are distinct"
+    unique = Message.of("all {count:,} values are distinct", count=distinct)
     if _is_named_as_identifier(column, cells, distinct):
-        return unique if is_unique else f"by its name; {distinct:,} values in {column.values:,} rows"
+        return (
+            unique
+            if is_unique
+            else Message.of("by its name; {count:,} values in {rows:,} rows", count=distinct, rows=column.values)
+        )
     if distinct < IDENTIFIER_ROWS_MIN:
         return ""
     if is_long:
@@ -80,7 +85,7 @@ def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
         return unique if is_key or _expected_repeats(numbers) >= REPEATS_MIN else ""
     is_grouped = np.count_nonzero(np.diff(numbers)) + 1 == distinct
     if digits >= CODE_DIGITS_MIN and is_grouped and int(numbers.max()) - int(numbers.min()) < 2 * distinct:
-        return f"{distinct:,} serial numbers, each in consecutive rows"
+        return Message.of("{count:,} serial numbers, each in consecutive rows", count=distinct)
     return ""
 
 
@@ -88,17 +93,17 @@ def why_code(column: DraftColumn, cells: Any) -> str:
     """The evidence that a numeric column holds codes, whose order and size mean nothing; empty if it doesn't."""
     if _has_long_integers(column, cells):
         is_round = pc.mean(pc.match_substring_regex(as_text(cells), r"000(\.0+)?$")).as_py() > 0.5
-        return "" if is_round or is_named_as_quantity(column.name) else "it has 19 or more digits"
+        return "" if is_round or is_named_as_quantity(column.name) else Message.of("it has 19 or more digits")
     words = name_words(column.name)
     # Diagnosis codes such as 250.10 have a point.
     endings = {"integer": _CODE_WORDS | _ID_WORDS | {"code"}, "number": {"icd", "code"}}.get(column.type, set())
     # "zip" in `zip_population` only says what the quantity refers to, and `lines_of_code` is a quantity too.
     if words and words[-1] in endings and not {"of", "in", "per", "by"} & set(words):
-        return "by its name"
+        return Message.of("by its name")
     if column.type != "integer":
         return ""
     has_zeros = _any_match(as_text(cells), "^0[0-9]+$", CODE_DIGITS_MIN)
-    return "it has leading zeros" if has_zeros else why_long_code(column, cells)
+    return Message.of("it has leading zeros") if has_zeros else why_long_code(column, cells)
 
 
 def why_long_code(column: DraftColumn, cells: Any) -> str:
@@ -111,7 +116,7 @@ def why_long_code(column: DraftColumn, cells: Any) -> str:
     if len(distinct) < 2 or distinct[0] < 0 or 2 * np.count_nonzero(is_long) < len(distinct):
         return ""
     if _LONG_CODE_WORDS.intersection(name_words(column.name)[-1:]):
-        return "by its name"
+        return Message.of("by its name")
     # One frequent value may be a cap or a default.
     repeats = counts.sum() - len(counts) - (counts.max() - 1)
     if repeats < REPEATED_SHARE_MIN * len(numbers) or np.mean(distinct % 1000 == 0) > 0.5:
@@ -120,10 +125,14 @@ def why_long_code(column: DraftColumn, cells: Any) -> str:
     if is_named_as_quantity(column.name) or is_named_as_date(column.name):
         return ""
     if len(str(distinct[0])) == len(str(distinct[-1])):
-        return f"repeated numbers that all have {len(str(distinct[0]))} digits"
+        return Message.of("repeated numbers that all have {count} digits", count=len(str(distinct[0])))
     is_merged = len(np.unique(distinct.astype(np.float32))) < len(distinct)
     is_few = len(distinct) < REPEATED_SHARE_MIN * len(numbers)
-    return "repeated long numbers, some of which differ only in their last digits" if is_merged and is_few else ""
+    return (
+        Message.of("repeated long numbers, some of which differ only in their last digits")
+        if is_merged and is_few
+        else ""
+    )
 
 
 def _are_amounts(name: str, numbers: np.ndarray[Any, Any]) -> bool:

@@ -14,6 +14,7 @@ from node.base.file_limits import (
     nested_too_deeply,
     require_shape,
 )
+from node.base.messages import Message
 from node.tables.errors import TableError, reporting_limits
 from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, BrokenRow, BrokenRows, RawTable, StoredFloat, text_batch
 from node.tables.sources import TableSource
@@ -35,7 +36,11 @@ def read_json_lines(source: TableSource) -> RawTable:
                 keys.update(dict.fromkeys(row))
                 require_shape(columns=len(keys))
     if not keys:
-        raise TableError(f"{source.name} has no rows: each line must be a JSON object that maps column names to values")
+        raise TableError(
+            Message.of(
+                "{file} has no rows: each line must be a JSON object that maps column names to values", file=source.name
+            )
+        )
     names = tuple(keys)
 
     def batches() -> Iterator[Batch]:
@@ -118,13 +123,15 @@ def _text_row(names: dict[str, None], line: bytes, number: int, broken: BrokenRo
     if not isinstance(row, dict):
         reason = "not a JSON object"
     elif not row.keys() <= names.keys():
-        reason = f"a key that none of the first {SAMPLE_LINES} rows has (add it to the first row, as null)"
+        reason = Message.of(
+            "a key that none of the first {count} rows has (add it to the first row, as null)", count=SAMPLE_LINES
+        )
     elif any(isinstance(value, list | dict) for value in row.values()):
-        reason = "a list or object instead of a single value"
+        reason = Message.of("a list or object instead of a single value")
     elif not _is_valid_unicode(line, row):
-        reason = "text that is truncated in the middle of a character"
+        reason = Message.of("text that is truncated in the middle of a character")
     elif line.count(b":") > len(row) and _has_repeated_key(line, len(row)):
-        reason = "the same key twice"
+        reason = Message.of("the same key twice")
     if reason is not None:
         broken.add(BrokenRow(number, reason))
         return None

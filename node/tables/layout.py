@@ -84,8 +84,11 @@ def require_separator_detected(names: Sequence[str], file_name: str) -> None:
     """Raise `TableError` if the only column looks like several that were not separated."""
     if len(names) == 1 and re.search(rf"[{SEPARATORS}^~]|\S  +\S|^<.*>$|\" \"", names[0]):
         raise TableError(
-            f"{file_name} seems to have several columns, but no separator was detected: save it as CSV, or specify "
-            "the separator with --read-as separator=CHARACTER"
+            Message.of(
+                "{file} seems to have several columns, but no separator was detected: save it as CSV, or "
+                "specify the separator with --read-as separator=CHARACTER",
+                file=file_name,
+            )
         )
 
 
@@ -95,7 +98,10 @@ def require_quotes_at_separators(head: str, separator: str, file_name: str) -> N
     spaced = re.findall(rf'{escaped} +"[^"\n]*" *(?={escaped}|$)', head, re.MULTILINE) if separator != " " else []
     if 2 * len(spaced) > head.count("\n"):
         raise TableError(
-            f"{file_name} has spaces between separators and quotes, which breaks quoting: remove the spaces"
+            Message.of(
+                "{file} has spaces between separators and quotes, which breaks quoting: remove the spaces",
+                file=file_name,
+            )
         )
 
 
@@ -121,7 +127,9 @@ def split_records(head: str, separator: str, file_name: str) -> tuple[list[list[
             if len(records) == SAMPLE_ROWS:
                 break
     except csv.Error as error:
-        raise TableError(f"{file_name} is not a delimited text file: {error}") from error
+        raise TableError(
+            Message.of("{file} is not a delimited text file: {reason}", file=file_name, reason=error)
+        ) from error
     return records, ends
 
 
@@ -179,7 +187,7 @@ def _qualtrics_layout(records: Records, skip_records: int) -> Layout | None:
 def _guess_layout(records: Records, file_name: str, skip_records: int, *, row_names: bool, has_header: bool) -> Layout:
     filled = [at for at in range(skip_records, len(records)) if any(records[at])]
     if not filled:
-        raise TableError(f"{file_name} is not a table: it has no header row")
+        raise TableError(Message.of("{file} is not a table: it has no header row", file=file_name))
     width = _width([records[at] for at in filled])
     header_index = next((at for at in filled if _is_mostly_filled_row(records[at], width)), filled[0])
     if header_index != filled[0] and not _is_header(records, header_index, width):
@@ -189,8 +197,11 @@ def _guess_layout(records: Records, file_name: str, skip_records: int, *, row_na
     names = tuple(cell or f"column {at}" for at, cell in enumerate(header, 1))
     if not has_header and is_plainly_a_row(header, below):
         raise MissingHeader(
-            f"{file_name} has no header row: add a first line with the column names. If its first line has them, "
-            "pass --read-as header"
+            Message.of(
+                "{file} has no header row: add a first line with the column names. If its first line has "
+                "them, pass {--read-as header}",
+                file=file_name,
+            )
         )
     notes = []
     index_column = None

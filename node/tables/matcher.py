@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from node.base.messages import Message
 from node.base.spellings import FALSE_TEXTS, TRUE_TEXTS
 from node.tables.matching import category_patterns, fold, literal, padded
 from node.tables.read_as import parse_number
@@ -267,8 +268,16 @@ def case_remarks(categories: Collection[str]) -> list[str]:
     repeats = Counter(map(fold, categories))
     alike = sorted((name for name in categories if repeats[fold(name)] > 1), key=fold)
     shown = ", ".join(map(repr, alike[:_ALIKE_SHOWN_MAX]))
-    advice = "if they mean the same, list only one spelling of each"
-    return [f"{shown} are kept apart, but differ only in case or spacing; {advice}"] if alike else []
+    advice = Message.of("if they mean the same, list only one spelling of each")
+    return (
+        [
+            Message.of(
+                "{values} are kept apart, but differ only in case or spacing; {advice}", values=shown, advice=advice
+            )
+        ]
+        if alike
+        else []
+    )
 
 
 def _is_word(text: str) -> bool:

@@ -391,6 +391,15 @@ def to_standard_form(cells: Any, notation: Notation) -> Any:
     return to_iso_dates(cells, notation.day_order, has_times=notation.type != "date32[day]")
 
 
+def decimal_mark(notations: Collection[Notation]) -> str | None:
+    """The decimal mark of a table with these columns. None if it has only whole numbers."""
+    if any(notation.decimal == "," for notation in notations):
+        return ","
+    if any(notation.decimal == "." or notation.type == "double" for notation in notations):
+        return "."
+    return None
+
+
 def decimal_of_codes(decimal: str | None, categories: Collection[str]) -> str | None:
     """The decimal mark for a column with these categories. A draft reads the codes 0,0 and 1,5 as 0 and 1.5.
 

@@ -129,7 +129,9 @@ def _opened(source: TableSource, **options: Any) -> Iterator[Any]:
             if "Exceeded size limit" in str(error):
                 advice = "write it with fewer columns, or larger row groups"
                 raise OversizedError(PARQUET_LIST_MAX, "entries in a list of its metadata", advice) from error
-            raise TableError(f"{source.name} is not a valid Parquet file: {_line(error)}") from error
+            raise TableError(
+                Message.of("{file} is not a valid Parquet file: {reason}", file=source.name, reason=_line(error))
+            ) from error
         with table:
             yield table
 
@@ -216,7 +218,14 @@ def _reporting_damage(source: TableSource, row: Callable[[], int]) -> Iterator[N
 
 
 def _damaged(source: TableSource, row: int, reason: str) -> TableError:
-    return TableError(f"{source.name} is damaged after row {row} ({reason}): copy or export it again")
+    return TableError(
+        Message.of(
+            "{file} is damaged after row {row} ({reason}): copy or export it again",
+            file=source.name,
+            row=row,
+            reason=reason,
+        )
+    )
 
 
 def _line(error: Exception) -> str:

@@ -37,8 +37,10 @@ _EXPONENT_FORM_MAX: Final = 10**11
 """R writes the id 100000 as 1e+05. From here on, Excel uses that form too, and drops digits."""
 _EXPONENT_FORM: Final = re.compile(r"-?[0-9](\.[0-9]+)?[eE]\+[0-9]{1,3}")
 _WHOLE_NUMBER: Final = re.compile(r"(-?[0-9]+)\.0+")
-_MISSING: Final = "the id is missing, so the row's person is unknown; fill it in, or remove the row"
-_ROUNDED: Final = "the id is a floating-point number that may have lost digits; export the ids as integers or text"
+_MISSING: Final = Message.of("the id is missing, so the row's person is unknown; fill it in, or remove the row")
+_ROUNDED: Final = Message.of(
+    "the id is a floating-point number that may have lost digits; export the ids as integers or text"
+)
 
 
 @dataclass(frozen=True, slots=True)

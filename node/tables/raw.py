@@ -7,8 +7,9 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from node.base.messages import Message
+from node.base.messages import SENTENCE, Message
 from node.tables.errors import TableError
+from node.tables.text_format import TextFormat
 
 BROKEN_MAX = 10_000
 """A file with more unreadable rows than this is rejected."""
@@ -99,6 +100,8 @@ class RawTable:
     """For each row with a formula over other rows of its column, its number in the sheet."""
     lines: Callable[[Numbers], Numbers] = np.asarray
     """Converts row numbers to those of the sheet or text file, which count the header and skipped rows too."""
+    text_format: TextFormat | None = None
+    """For a delimited file."""
 
 
 class BrokenRows:
@@ -114,8 +117,13 @@ class BrokenRows:
         self._count += 1
         if self._count > BROKEN_MAX:
             raise TableError(
-                f"{self._name} has more than {BROKEN_MAX} unreadable rows, such as row {row.row} "
-                f"({row.reason}): check the file format"
+                Message.of(
+                    "{file} has more than {limit} unreadable rows, such as row {row} ({reason}): check the file format",
+                    file=self._name,
+                    limit=BROKEN_MAX,
+                    row=row.row,
+                    reason=row.reason,
+                )
             )
         self._pending.append(row)
 
@@ -130,7 +138,8 @@ def listed(names: Sequence[str], noun: str = "columns") -> str:
     # "And 1 more" is no shorter than the name.
     if len(names) <= 6:
         return ", ".join(names)
-    return Message.of("{names} and {count} more {noun}", names=", ".join(names[:5]), count=len(names) - 5, noun=noun)
+    more = Message(noun, name=SENTENCE)
+    return Message.of("{names} and {count} more {noun}", names=", ".join(names[:5]), count=len(names) - 5, noun=more)
 
 
 def text_batch(

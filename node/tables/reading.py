@@ -30,7 +30,14 @@ from node.tables.excel_dates import date_type, from_serials
 from node.tables.jsonlines import read_json_lines
 from node.tables.matcher import Legacy
 from node.tables.matching import match_names
-from node.tables.notation import FormatDetector, Notation, decimal_of_codes, to_standard_form, without_units
+from node.tables.notation import (
+    FormatDetector,
+    Notation,
+    decimal_mark,
+    decimal_of_codes,
+    to_standard_form,
+    without_units,
+)
 from node.tables.parquet import read_parquet
 from node.tables.parquet_parts import read_parts
 from node.tables.raw import Batch, BrokenRow, RawTable
@@ -171,6 +178,7 @@ def open_rows(
         frozenset(names[name] for name in table.rounded if name in names),
         {new: tuple(notations[old].gaps) for old, new in names.items()},
         repeated=table.repeated,
+        decimal=read_as.decimal or decimal_mark([notations[name] for name in selected]),
     )
     if not (for_analysis or read_as.form or read_as.event):
         return rows
@@ -239,9 +247,15 @@ def _require_columns(name: str, columns: Sequence[str], *, is_part: bool) -> Non
     _require_few_columns(name, len(columns))
     repeated = sorted(column for column, count in Counter(columns).items() if count > 1)
     if repeated:
-        raise TableError(f"{name} has duplicate column names ({', '.join(map(repr, repeated))}): rename them")
+        raise TableError(
+            Message.of(
+                "{file} has duplicate column names ({names}): rename them",
+                file=name,
+                names=", ".join(map(repr, repeated)),
+            )
+        )
     if not (columns or is_part):
-        raise TableError(f"{name} has no columns")
+        raise TableError(Message.of("{file} has no columns", file=name))
 
 
 def _require_few_columns(name: str, count: int) -> None:

@@ -6,9 +6,10 @@ from collections.abc import Iterator
 import numpy as np
 
 from node.base.file_limits import ROW_BYTES_MAX, OversizedError
+from node.base.messages import Message
 from node.tables.errors import reporting_limits
 
-OPEN_QUOTE = "an unclosed quote would swallow the rows below it: close the quote"
+OPEN_QUOTE = Message.of("an unclosed quote would swallow the rows below it: close the quote")
 _QUOTED = re.compile(rb'"(?<!["\w]")(?:[^"]++|"")*+("|\Z)')
 
 

@@ -115,7 +115,9 @@ def choose_rows(
     """
     if columns is None:
         if read_as.form not in (None, ALL_FORMS) or read_as.event:
-            raise TableError(f"{file} has no columns for REDCap's forms or events: remove form= and event=")
+            raise TableError(
+                Message.of("{file} has no columns for REDCap's forms or events: remove form= and event=", file=file)
+            )
         return rows
     if rows.broken is not None or not rows.count:
         return rows
@@ -334,7 +336,7 @@ def _describe_elsewhere(file: str, column: str, keys: Keys, is_filled: Mask, rea
 def why_left_out(rows: Rows, column: str) -> str:
     """Why a draft leaves out one of the `unusable` columns, and where its values are."""
     advice = Message(rows.unusable[column]).fields["advice"]
-    reason = "it belongs to another form or event in REDCap"
+    reason = Message.of("it belongs to another form or event in REDCap")
     # The advice quotes cells, and a control character would break the draft's comment.
     return Message(reason, ". ", advice) if advice.isprintable() else reason
 
@@ -347,7 +349,7 @@ def _chosen_batches(
         part = chosen[start : start + len(batch.rows)]
         start += len(batch.rows)
         if len(part) < len(batch.rows):
-            raise TableError("the table changed while it was read: try again")
+            raise TableError(Message.of("the table changed while it was read: try again"))
         # A count reads no column, and such a batch has no length.
         cells = batch.cells.filter(pa.array(part)) if batch.cells.num_columns else batch.cells
         for at, name in enumerate(cells.schema.names):

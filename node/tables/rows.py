@@ -41,3 +41,5 @@ class Rows:
     """The columns of a REDCap export whose values were copied from the record's other rows."""
     repeated: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """For each name that several columns have in the file, their distinct names."""
+    decimal: str | None = None
+    """The decimal mark of the file's numbers, if they or a hint show one."""

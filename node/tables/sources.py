@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
 
+from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.base.parquet_folders import Part, PartsError, list_parts, versioned_part_notes
 from node.base.table_formats import TABLE_KINDS, table_kind, why_unreadable
@@ -54,21 +55,34 @@ def file_source(path: Path) -> TableSource:
             first = file.read(32)
         size = path.stat().st_size
     except OSError as error:
-        raise TableError(f"cannot read {error.filename or path}: {error.strerror}") from error
+        raise TableError(
+            Message.of("cannot read {file}: {reason}", file=error.filename or path, reason=error.strerror)
+        ) from error
     if advice := why_unreadable(str(path)):
         raise TableError(advice)
     if first.startswith(_OLD_WORKBOOK):
         raise TableError(
-            f"{path.name} is password-protected or in Excel 97-2003 format: save it as .xlsx without a password"
+            Message.of(
+                "{file} is password-protected or in Excel 97-2003 format: save it as .xlsx without a password",
+                file=path.name,
+            )
         )
     named = table_kind(path.name) if path.suffix else "csv"
     if first.startswith(GZIP_MAGIC) and named != "csv":
-        raise TableError(f"{path.name} is compressed: decompress it first, for example with gunzip")
+        raise TableError(
+            Message.of("{file} is compressed: decompress it first, for example with gunzip", file=path.name)
+        )
     if first.startswith(_SAS_CPORT):
-        raise TableError(f"{path.name} was written by PROC CPORT: import it in SAS, and use the .sas7bdat file")
+        raise TableError(
+            Message.of("{file} was written by PROC CPORT: import it in SAS, and use the .sas7bdat file", file=path.name)
+        )
     kind = kind_by_magic(first) or named
     if kind is None:
-        raise TableError(f"{path} is not a table: use a file that ends in {', '.join(TABLE_KINDS)}")
+        raise TableError(
+            Message.of(
+                "{file} is not a table: use a file that ends in {suffixes}", file=path, suffixes=", ".join(TABLE_KINDS)
+            )
+        )
     notes = versioned_part_notes(path.resolve()) if kind == "parquet" else ()
     return TableSource(path.name, kind, size, lambda: path.open("rb"), notes=notes)
 

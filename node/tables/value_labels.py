@@ -5,6 +5,7 @@ from collections.abc import Collection, Mapping
 
 import pyarrow as pa
 
+from node.base.messages import SENTENCE, Message
 from node.tables.matching import fold, name_words
 from node.tables.typed import typed
 
@@ -55,13 +56,17 @@ def why_coded_differently(column: str, declared: Collection[str], rows: Mapping[
         return ""
     ours, theirs = _kind(rows), _kind(dict.fromkeys(declared, 1))
     if {ours, theirs} == {"numeric codes", "words"}:
-        return f"you have {ours} where {theirs} are expected"
+        return Message.of(
+            "you have {ours} where {theirs} are expected",
+            ours=Message(ours, name=SENTENCE),
+            theirs=Message(theirs, name=SENTENCE),
+        )
     if {True, False} <= set(map(truth_value, declared)):
         answers = sum(count for text, count in rows.items() if truth_value(text) is not None)
         if 2 * answers > sum(rows.values()):
-            return "you spell yes and no differently"
+            return Message.of("you spell yes and no differently")
     if is_labelled and ours == theirs == "words" and not PLACE_WORDS & set(name_words(column)):
-        return "your value labels may be in another language" if len(declared) > 1 else ""
+        return Message.of("your value labels may be in another language") if len(declared) > 1 else ""
     return ""
 
 

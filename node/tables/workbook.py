@@ -16,7 +16,7 @@ from node.base.messages import Message
 from node.tables.errors import TableError, reporting_limits
 from node.tables.layout import SAMPLE_ROWS, Layout, find_layout
 from node.tables.normalization import BLANKS
-from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, Numbers, RawTable, with_floats
+from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, Numbers, RawTable, listed, with_floats
 from node.tables.read_as import ReadAs
 from node.tables.sources import TableSource
 from node.tables.xlsx.archive import MALFORMED, Archive
@@ -103,14 +103,21 @@ def _summary_rows(selection: Selection, marks: Marks, layout: Layout, skipped: s
 def _require_readable(source: TableSource, book: Book, uncalculated: str | None, read_as: ReadAs) -> None:
     if read_as.excel_dates and book.epoch == MAC_EPOCH:
         raise TableError(
-            f"{source.name} counts days from 1904, so excel-date would give dates that are four years early: "
-            "format the column as a date in Excel instead"
+            Message.of(
+                "{file} counts days from 1904, so excel-date would give dates that are four years early: "
+                "format the column as a date in Excel instead",
+                file=source.name,
+            )
         )
     # `layout=0.5` overlooks some of these formulas, and reads them as missing values.
     if uncalculated is not None and not read_as.has_legacy_layout:
         raise TableError(
-            f"{source.name}, cell {uncalculated} has a formula with no saved result: open the file in a "
-            "spreadsheet program and save it there"
+            Message.of(
+                "{file}, cell {cell} has a formula with no saved result: open the file in a spreadsheet "
+                "program and save it there",
+                file=source.name,
+                cell=uncalculated,
+            )
         )
 
 
@@ -135,8 +142,9 @@ def _sheet_notes(book: Book, sheet: Sheet, marks: Marks, selection: Selection, r
         notes.append(
             Message.finding(
                 "sheet-chosen",
-                "reading sheet {sheet!r}: use {option} to choose another",
+                "reading sheet {sheet!r}, and not {others}: use {option} to choose another",
                 sheet=sheet.name,
+                others=listed([repr(other.name) for other in book.sheets if other.name != sheet.name], "sheets"),
                 option=Message.option("--read-as sheet=NAME"),
             )
         )
@@ -166,15 +174,25 @@ def _opened(source: TableSource, measured: dict[str, tuple[int, int]], *, is_leg
             yield Archive(file, source.size_bytes, measured, is_legacy=is_legacy)
         except (*MALFORMED, OSError) as error:
             raise TableError(
-                f"{source.name} is not a readable Excel workbook: save it again as .xlsx, or "
-                "unpack it if it is a ZIP file"
+                Message.of(
+                    "{file} is not a readable Excel workbook: save it again as .xlsx, or unpack it if it is a ZIP file",
+                    file=source.name,
+                )
             ) from error
 
 
 def _find_sheet(source: TableSource, archive: Archive, book: Book, name: str | None) -> Sheet:
     names = [sheet.name for sheet in book.sheets]
     if not names or (name is not None and name not in names):
-        raise TableError(f"{source.name} has no sheet {name or 'with cells'!r}; its sheets are: {', '.join(names)}")
+        wanted = name or "with cells"
+        raise TableError(
+            Message.of(
+                "{file} has no sheet {sheet}; its sheets are: {sheets}",
+                file=source.name,
+                sheet=repr(wanted),
+                sheets=", ".join(names),
+            )
+        )
     if name is not None:
         return book.sheets[names.index(name)]
     visible = [sheet for sheet in book.sheets if sheet.is_visible] or book.sheets

@@ -9,6 +9,7 @@ import json
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from csv import writer as csv_writer
 from pathlib import Path
 from typing import Any, BinaryIO, Protocol
 
@@ -21,6 +22,7 @@ from node.base.messages import Message
 from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS
 from node.tables.errors import TableError
 from node.tables.formulas import escape_formulas
+from node.tables.text_format import TextFormat
 from node.tables.typed import as_python, to_canonical_type, with_lossless_types
 
 SHEET_ROWS_MAX = 1 << 20
@@ -46,10 +48,11 @@ class TableWriter(Protocol):
 
 
 @contextmanager
-def open_writer(path: Path, *, escape: bool = True) -> Iterator[TableWriter]:
+def open_writer(path: Path, *, escape: bool = True, text_format: TextFormat | None = None) -> Iterator[TableWriter]:
     """Write to `path`, which must not exist. Raises `TableError`, `OSError`.
 
     `escape=False` leaves formulas in a CSV file as they are: for a program's input, which no spreadsheet opens.
+    A CSV file has the `text_format`, whose encoding must hold all its text, and otherwise commas and UTF-8.
     """
     writable = {suffix: kind for suffix, kind in TABLE_KINDS.items() if kind not in STATISTICAL_KINDS}
     kind = writable.get(path.suffix.lower())
@@ -58,7 +61,7 @@ def open_writer(path: Path, *, escape: bool = True) -> Iterator[TableWriter]:
     if path.exists():
         raise TableError(f"{path} already exists: choose another name")
     with atomic_write(path) as file:
-        writer = _writer(path, kind, file, escape=escape)
+        writer = _writer(path, kind, file, text_format, escape=escape)
         try:
             yield writer
         finally:
@@ -103,7 +106,9 @@ class _CsvWriter(TableWriter):
             # Parquet files can hold lists, structs and bytes, which CSV cannot.
             reason = str(error).splitlines()[0]
             raise TableError(
-                f"a column cannot be written as CSV ({reason}): drop it, or write a Parquet file"
+                Message.of(
+                    "a column cannot be written as CSV ({reason}): drop it, or write a Parquet file", reason=reason
+                )
             ) from error
 
     def finish(self) -> None:
@@ -134,6 +139,27 @@ class _CsvWriter(TableWriter):
             cells, out, csv.WriteOptions(include_header=False, quoting_style=style, delimiter=self._separator)
         )
         self._file.write(out.getbuffer())
+
+
+class _FormattedCsvWriter(_CsvWriter):
+    """Slower than pyarrow, which knows neither decimal commas nor encodings, and quotes all text or none."""
+
+    def __init__(self, file: BinaryIO, text_format: TextFormat, *, escape: bool) -> None:
+        super().__init__(file, text_format.separator, escape=escape)
+        self._format = text_format
+        file.write(text_format.mark.encode(text_format.encoding))
+
+    def _write(self, cells: Any) -> None:
+        text = io.StringIO()
+        rows = zip(*map(self._texts, cells.columns), strict=True)
+        csv_writer(text, delimiter=self._separator, lineterminator=self._format.line_end).writerows(rows)
+        self._file.write(text.getvalue().encode(self._format.encoding))
+
+    def _texts(self, cells: Any) -> list[str | None]:
+        texts = self._column(cells).cast(pa.string())
+        if pa.types.is_floating(cells.type):
+            texts = pc.replace_substring(texts, ".", self._format.decimal)
+        return list(texts.to_pylist())
 
 
 class _ParquetWriter(TableWriter):
@@ -196,12 +222,18 @@ class _WorkbookWriter(TableWriter):
 
         self._rows += 1
         if self._rows > SHEET_ROWS_MAX:
-            raise TableError(f"an Excel sheet holds at most {SHEET_ROWS_MAX} rows: write a CSV or Parquet file")
+            raise TableError(
+                Message.of(
+                    "an Excel sheet holds at most {limit} rows: write a CSV or Parquet file", limit=SHEET_ROWS_MAX
+                )
+            )
         self._sheet.append([excel_cell(self._sheet, value) for value in row])
 
 
-def _writer(path: Path, kind: str, file: BinaryIO, *, escape: bool) -> TableWriter:
+def _writer(path: Path, kind: str, file: BinaryIO, text_format: TextFormat | None, *, escape: bool) -> TableWriter:
     match kind:
+        case "csv" if text_format is not None:
+            return _FormattedCsvWriter(file, text_format, escape=escape)
         case "csv":
             return _CsvWriter(file, "\t" if path.suffix.lower() in (".tsv", ".tab") else ",", escape=escape)
         case "parquet":

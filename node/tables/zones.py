@@ -89,9 +89,9 @@ def read_times(cells: Any, zone: str | None, file_zone: str = "") -> Times:
 
 def why_refused(zone: str | None) -> str:
     """Why a column with this zone refuses a time, and what to do."""
-    problem = f"the time has no time zone, but the job's times are in {zone}"
+    problem = Message.of("the time has no time zone, but the job's times are in {zone}", zone=zone)
     if zone == NO_ZONE:
-        problem = "the time has a time zone, but the job's times have none"
+        problem = Message.of("the time has a time zone, but the job's times have none")
     return Message.of(
         "{problem}. Name the local zone of the site that recorded the data, such as {read_as}",
         problem=problem,
@@ -115,8 +115,8 @@ def utc_offsets(instants: Seconds, zone: str) -> Seconds:
 
 def infer_zone(cells: Any) -> tuple[str, str]:
     """The zone that a draft gives a column of times, and a remark if the user should check it."""
-    advice = 'name the local zone, such as "Europe/Berlin"'
-    in_utc = f"hours and weekdays are in UTC; to make them local, {advice}"
+    advice = Message.of('name the local zone, such as "Europe/Berlin"')
+    in_utc = Message.of("hours and weekdays are in UTC; to make them local, {advice}", advice=advice)
     offsets = _written_offsets(cells)
     if np.isnan(offsets).all():
         return NO_ZONE, ""
@@ -128,10 +128,12 @@ def infer_zone(cells: Any) -> tuple[str, str]:
     if not offsets.any():
         return UTC, in_utc
     if (offsets == offsets[0]).all():
-        return cells[int(is_known.argmax())].as_py()[-6:], f"if the clocks change for summer time, {advice}"
+        return cells[int(is_known.argmax())].as_py()[-6:], Message.of(
+            "if the clocks change for summer time, {advice}", advice=advice
+        )
     if name := _matching_zone(instants, offsets):
-        return name, "this zone fits the offsets in your data; replace it if yours is another"
-    return UTC, f"the offsets fit no single zone, so {in_utc}"
+        return name, Message.of("this zone fits the offsets in your data; replace it if yours is another")
+    return UTC, Message.of("the offsets fit no single zone, so {advice}", advice=in_utc)
 
 
 def _seconds(cells: Any) -> tuple[Seconds, Mask]:

@@ -21,7 +21,8 @@ from node.app.authoring.files.program_table import names_local_file
 from node.app.jobs.options import options_as_json
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
-from node.base.read_hints import header_hints
+from node.base.messages import Message
+from node.base.read_hints import HEADER_FINDING, effective_hints, header_hints
 from node.base.threads import run_in_thread
 from node.learning.spec.columns import Column
 from node.learning.spec.job import JobSpec
@@ -67,6 +68,8 @@ async def review_step(member: Member, request: Request) -> PageData:
     numeric = [column for column in draft.drafted["inputs"] if column["kind"] == "numeric"]
     codes = [(column["name"], str(code)) for column in numeric for code in column["missing"]]
     facts["remedies"] += [Control("real", f"{name}={code}", name, code) for name, code in codes]
+    advised = controls_for(Message(*draft.drafted["notes"]), "jobs.new")
+    facts["remedies"] += [control for control in advised if control not in facts["remedies"]]
     try:
         facts |= await _review(request, member, draft)
     except ExplainedError as error:
@@ -120,8 +123,8 @@ def _own_draft(request: Request, token: str) -> Draft:
 async def _begin(request: Request, member: Member, upload: Path | None, stored: str, form: Mapping[str, Any]) -> Draft:
     data = await chosen_rows(member, request, upload, stored)
     token = "" if upload is None else request.app.state.uploads.token_of(upload)
-    names = await _column_names(request, data, form)
-    return Draft(request.state.user, Path(data).name, token, stored, names, await _voters(member))
+    draft = Draft(request.state.user, Path(data).name, token, stored, (), await _voters(member), choices=_chosen(form))
+    return await _with_columns(request, draft, data)
 
 
 async def _change(
@@ -135,7 +138,8 @@ async def _change(
     **choices: Any,
 ) -> Draft:
     """The draft with a form's entries. It is drafted again if the choices have changed, or else has an `error`."""
-    draft = replace(draft, choices=choices, error="")
+    hints_before = _hints(draft.choices)
+    draft = replace(draft, choices=_chosen(choices), error="")
     if text:
         # Only the review's form has these.
         draft = replace(draft, text=text, without=without)
@@ -143,6 +147,8 @@ async def _change(
         if not participants:
             raise InvalidArgument("A job needs at least one participant.")
         draft = replace(draft, participants=participants)
+        if "label" not in choices and _hints(draft.choices) != hints_before:
+            return await _with_columns(request, draft, await _rows(request, member, draft))
         if "label" not in choices or (draft.is_current and not discard_edits):
             return draft
         if draft.is_edited and not discard_edits:
@@ -155,21 +161,36 @@ async def _change(
 
 
 async def _draft_again(request: Request, member: Member, draft: Draft) -> Draft:
-    upload = request.app.state.uploads.path(draft.upload) if draft.upload else None
-    data = await chosen_rows(member, request, upload, draft.stored)
+    data = await _rows(request, member, draft)
     try:
         drafted = await run_worker(request, "draft", data=data, **draft.choices)
     except ExplainedError as error:
         # A format hint may have changed the names.
         with suppress(ExplainedError):
-            draft = replace(draft, names=await _column_names(request, data, draft.choices))
+            draft = await _with_columns(request, draft, data)
         return replace(draft, error=without_paths(request, str(error)))
     return replace(draft, drafted={**drafted, "choices": draft.choices}, text=drafted["text"], names=drafted["names"])
 
 
-async def _column_names(request: Request, data: str, choices: Mapping[str, Any]) -> list[str]:
-    hints = [*choices.get("read_as", ()), *header_hints(choices.get("accept_header", False))]
-    return list((await run_worker(request, "columns", data=data, read_as=hints))["names"])
+async def _rows(request: Request, member: Member, draft: Draft) -> str:
+    upload = request.app.state.uploads.path(draft.upload) if draft.upload else None
+    return await chosen_rows(member, request, upload, draft.stored)
+
+
+async def _with_columns(request: Request, draft: Draft, data: str) -> Draft:
+    reply = await run_worker(request, "columns", data=data, read_as=_hints(draft.choices))
+    return replace(draft, names=reply["names"], notes=reply["notes"])
+
+
+def _chosen(form: Mapping[str, Any]) -> dict[str, Any]:
+    """The form with its hints in one order. A control that was ticked comes back in another field."""
+    if "read_as" not in form:
+        return dict(form)
+    return {**form, "read_as": sorted(effective_hints(form["read_as"]))}
+
+
+def _hints(choices: Mapping[str, Any]) -> list[str]:
+    return [*choices.get("read_as", ()), *header_hints(choices.get("accept_header", False))]
 
 
 async def _voters(member: Member) -> list[str]:
@@ -177,7 +198,8 @@ async def _voters(member: Member) -> list[str]:
 
 
 async def _form(member: Member, draft: Draft) -> dict[str, Any]:
-    return {"draft": draft, "voters": await _voters(member), "remedies": controls_for(draft.error, "jobs.new")}
+    remedies = controls_for(draft.error, "jobs.new")
+    return {"draft": draft, "voters": await _voters(member), "remedies": remedies, "header_finding": HEADER_FINDING}
 
 
 async def _review(request: Request, member: Member, draft: Draft) -> dict[str, Any]:

@@ -30,6 +30,8 @@ class Draft:
     names: Sequence[str]
     """The columns that can be the label."""
     participants: Sequence[str]
+    notes: Sequence[str] = ()
+    """About the choice of those columns, such as the workbook's other sheets."""
     token: str = field(default_factory=lambda: secrets.token_urlsafe(16))
     choices: Mapping[str, Any] = field(default_factory=dict)
     """The worker's arguments, as they were last entered."""

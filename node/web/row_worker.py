@@ -13,27 +13,33 @@ from typing import Any, Final
 from node.api import Member
 from node.api.datasets.local_data import find_data, with_encoding
 from node.api.job_draft import Draft
+from node.api.models import Predictions
 from node.app.authoring.drafts.columns import Input
 from node.app.consent.datasets.outdated import OUTDATED_CODES
+from node.base.column_names import name_words, named_like_person_ids
 from node.base.errors import EXPLAINED
 from node.base.findings.acceptance import accepting
 from node.base.message_layouts import layouts_of
-from node.base.messages import is_detail
+from node.base.messages import has_code, is_detail
+from node.base.read_hints import HEADER
+from node.base.table_formats import plain_suffix, table_kind
 from node.edge.rpc.actor import Actor, acting_as
 from node.tables import file_source, open_rows, parse_read_as
+from node.tables.reading import open_raw
 
 SHOWN_ROWS: Final = 5
 SHOWN_COLUMNS: Final = 6
+SHOWN_IDS: Final = 2
 
 
 async def columns(member: Member, data: str, read_as: Sequence[str] = ()) -> dict[str, Any]:
-    """The names of a table's columns."""
+    """The names of a table's columns, and a note if it is one of several sheets."""
     # The draft stops for these, in a form that can accept them.
     with accepting(OUTDATED_CODES):
         read_as = await with_encoding(member._session, data, read_as)
         async with find_data(member._session, data, shows_rows=False) as path:
             rows = open_rows(file_source(path), for_analysis=True, read_as=parse_read_as(read_as))
-            return {"names": list(rows.names)}
+    return {"names": list(rows.names), "remarks": [note for note in rows.notes if has_code(note, "sheet-chosen")]}
 
 
 async def draft(
@@ -57,18 +63,19 @@ async def draft(
 async def predict(
     member: Member, model: str, data: str, out: str, keep: Sequence[str] = (), **options: Any
 ) -> dict[str, Any]:
-    """Write the predictions to `out`, as `lepton model predict` does, or to a .npz file if no table can hold them."""
+    """Write the predictions of `lepton model predict` in the format of `data`. `out` lacks the file's suffix."""
     predictions = await member.models.predict(model, data, **options)
-    file = Path(out)
-    if not predictions.columns:
-        file = file.with_suffix(".npz")
-    remarks = predictions.write(data, file, read_as=options.get("read_as", ()), keep=keep)
-    shown = list(predictions.columns)[:SHOWN_COLUMNS]
+    file = Path(out + _suffix(predictions, data))
+    read_as = options.get("read_as", ())
+    remarks = predictions.write(data, file, read_as=read_as, keep=keep, keep_format=True)
+    shown = {name: cells[:SHOWN_ROWS] for name, cells in list(predictions.columns.items())[:SHOWN_COLUMNS]}
+    ids = _first_ids(predictions, file, read_as, keep) if shown else {}
     return {
         "file": file.name,
         "count": len(predictions.answers),
         "meanings": {name: predictions.meanings.get(name, "") for name in shown},
-        "first_rows": list(zip(*(predictions.columns[name][:SHOWN_ROWS] for name in shown), strict=True)),
+        "ids": list(ids),
+        "first_rows": list(zip(*ids.values(), *shown.values(), strict=False)),
         "remarks": list(remarks),
     }
 
@@ -98,6 +105,29 @@ async def _reply(call: dict[str, Any]) -> dict[str, Any]:
         return {"error": str(error)}
     notes += result.pop("remarks", ())
     return {**result, "notes": notes}
+
+
+def _suffix(predictions: Predictions, data: str) -> str:
+    """That of the input, if Lepton can write its format. A data set's format is often not that of its owner's file."""
+    if not predictions.columns:
+        return ".npz"
+    if predictions.data_set is not None or predictions.is_opaque:
+        return ".csv"
+    kind = file_source(Path(data)).kind
+    if kind == table_kind(data) == "csv":
+        return plain_suffix(data).lower()
+    return f".{kind}" if kind in ("xlsx", "parquet", "jsonl") else ".csv"
+
+
+def _first_ids(predictions: Predictions, file: Path, read_as: Sequence[str], keep: Sequence[str]) -> dict[str, Any]:
+    """The first cells of the written file's columns that identify its rows: the kept ones, an id, or the first."""
+    separators = [hint for hint in read_as if hint.startswith("separator=")]
+    table = open_raw(file_source(file), parse_read_as([*predictions.encodings, *separators, HEADER]))
+    names = [name for name in table.names if name not in predictions.columns]
+    likely = [*named_like_person_ids(names), *(name for name in names if "id" in name_words(name)), *names]
+    chosen = names[:SHOWN_IDS] if keep else likely[:1]
+    first = next(table.batches()).cells.slice(0, SHOWN_ROWS)
+    return {name: ["" if cell is None else str(cell) for cell in first[name].to_pylist()] for name in chosen}
 
 
 def _column(column: Input) -> dict[str, Any]:

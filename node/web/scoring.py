@@ -10,12 +10,11 @@ from starlette.requests import Request
 from starlette.responses import FileResponse, Response
 
 from node.api import InvalidArgument, Member
-from node.api.shapes import Job
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import latest_record
 from node.base.errors import ExplainedError
-from node.base.messages import is_detail
+from node.base.messages import Message, has_code, is_detail
 from node.base.sandbox.sandbox import why_not
 from node.base.threads import run_in_thread
 from node.learning.program.catalog import is_builtin
@@ -84,13 +83,14 @@ async def predict(
         raise InvalidArgument("A training script or Flower app cannot predict here. Download the model instead.")
     if spec.claims_program:
         await _require_allowed_and_sandboxed(member, job["id"])
+    form: dict[str, Any] = {"job": job, "model": model, "options": options, "chosen": stored}
+    form["stored"] = await stored_choices(member, request)
     try:
         data = await chosen_rows(member, request, upload, stored)
-        return await _predictions(request, member, job, model, data, options)
+        return await _predictions(request, model, data, options, form)
     except ExplainedError as error:
         why = without_paths(request, str(error))
-        facts = {"job": job, "model": model, "why": why, "remedies": controls_for(why, "models.predict_here")}
-        facts |= {"stored": await stored_choices(member, request), "chosen": stored, "options": options}
+        facts = {**form, "why": why, "remedies": controls_for(why, "models.predict_here")}
         token = ""
         if upload is not None and not stored:
             token = request.app.state.uploads.token_of(upload)
@@ -107,26 +107,37 @@ async def download(request: Request) -> Response:
 
 
 async def _predictions(
-    request: Request, member: Member, job: Job, model: str, data: str, options: Mapping[str, Any]
+    request: Request, model: str, data: str, options: Mapping[str, Any], form: Mapping[str, Any]
 ) -> PageData:
-    if not may(request, "models.score"):
-        # A job's name would add the missing codes of this member's approval, which are values from its data.
-        model = str((await member.models.file(model)).absolute())
     with ExitStack() as on_failure:
         directory = on_failure.enter_context(closing(StagingDirectory()))
-        out = directory.path / _file_name(data)
+        out = directory.path / _file_stem(data)
         reply = await run_worker(request, "predict", model=model, data=data, out=out, **options)
         token = request.app.state.uploads.keep_result(request.state.user, directory, reply["file"])
         on_failure.pop_all()
     notes = [note for note in reply["notes"] if not is_detail(note)]
-    facts = {**reply, "notes": notes, "job": job, "token": token, "source": Path(data).name}
-    return PageData("predictions.html", "Predictions", facts)
+    if not may(request, "data.notes"):
+        notes = _without_approved_codes(notes, options.get("missing", ()))
+    facts = {**reply, "notes": notes, "token": token, "source": Path(data).name, "remedies": (), **form}
+    return PageData("predictions.html", "Predictions", facts, is_assigned=True)
 
 
-def _file_name(data: str) -> str:
-    """Such as `new-predictions.csv` for new.xlsx. It keeps only the letters, digits and underscores of that name."""
+def _without_approved_codes(notes: Sequence[str], own_codes: Sequence[str]) -> list[str]:
+    """The codes of this member's approval apply to everyone's predictions, but are values from the member's data."""
+    typed = {pair.rpartition("=")[2].strip() for pair in own_codes}
+    shown = []
+    for note in notes:
+        if has_code(note, "approved-codes-used"):
+            shown.append(Message.of("the missing-value codes of this member's approval of the job apply to this file"))
+        elif not has_code(note, "hint-unused") or Message(note).fields.get("code") in typed:
+            shown.append(note)
+    return shown
+
+
+def _file_stem(data: str) -> str:
+    """Such as `new-predictions` for new.xlsx. It keeps only the letters, digits and underscores of that name."""
     words = re.findall(r"\w+", Path(data).stem[:STEM_CHARACTERS_MAX])
-    return "-".join([*words, "predictions.csv"])
+    return "-".join([*words, "predictions"])
 
 
 async def _require_allowed_and_sandboxed(member: Member, job: str) -> None:

@@ -50,8 +50,21 @@ async def add_file(
                 raise DoesNotFit(redact(str(path)), checked)
         # With an origin, only the latest version counts as a duplicate.
         origin = b"" if revert else None
-        _, outcome = await register_version(session, vault, source, new, progress, origin)
+        summary = await run_in_thread(lambda: _summary(vault, new.name, local.name, source.row_count))
+        _, outcome = await register_version(session, vault, source, new, progress, origin, summary)
     return outcome
+
+
+def _summary(vault: Vault, name: str, file: str, row_count: int | None) -> list[str]:
+    """What shows the owner a wrong file, sheet or name before anything is stored. The row count is not published."""
+    notes = []
+    if row_count is not None:
+        notes.append(Message.of("Rows read from {file}: {count:,}.", file=file, count=row_count))
+    if vault.records.numbers(name):
+        notes.append(
+            Message.of("{name} exists already, so this adds a new version with only this file's data.", name=name)
+        )
+    return notes
 
 
 async def add_snapshot(

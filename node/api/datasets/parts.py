@@ -21,7 +21,7 @@ _STORED_COPY = Message.finding("stored-as-parquet", "the parts are stored as one
 @contextmanager
 def combined_parts(folder: Path, name: str, scratch: Path) -> Iterator[tuple[Stream, tuple[str, ...]]]:
     """Yield one Parquet file with the folder's rows, and notes. It stays encrypted. Raises `SourceRefused`."""
-    columns, notes, _ = inspect_table(folder, "parquet")
+    found = inspect_table(folder, "parquet")
     make_private_folder(scratch)
     with ScratchFile(scratch) as file:
         buffered = io.BufferedWriter(file, 1 << 20)
@@ -32,5 +32,13 @@ def combined_parts(folder: Path, name: str, scratch: Path) -> Iterator[tuple[Str
             raise SourceRefused(str(error)) from error
         finally:
             buffered.detach()
-        content = Stream(f"{name}.parquet", "parquet", columns, file.size_bytes, file.read_at, original)
-        yield content, (*notes, _STORED_COPY)
+        content = Stream(
+            f"{name}.parquet",
+            "parquet",
+            found.columns,
+            file.size_bytes,
+            file.read_at,
+            original,
+            row_count=found.row_count,
+        )
+        yield content, (*found.notes, _STORED_COPY)

@@ -43,8 +43,8 @@ def needs_recoding(path: Path, read_as: Sequence[str]) -> bool:
 @contextmanager
 def recoded(path: Path, read_as: Sequence[str], scratch: Path) -> Iterator[tuple[Stream, tuple[str, ...]]]:
     """Yield the table in UTF-8, and notes. It stays encrypted. Raises `SourceRefused`."""
-    columns, notes, extras = inspect_table(path, kind_by_name(path.name) or "", read_as)
-    require_column_count(path, columns)
+    found = inspect_table(path, kind_by_name(path.name) or "", read_as)
+    require_column_count(path, found.columns)
     make_private_folder(scratch)
     files: list[ScratchFile] = []
 
@@ -68,8 +68,17 @@ def recoded(path: Path, read_as: Sequence[str], scratch: Path) -> Iterator[tuple
         except TableError as error:
             raise SourceRefused(str(error)) from error
         name = table_stem(path.name) + suffix
-        content = Stream(name, copy.kind, columns, copy.size_bytes, files[-1].read_at, identity_of(path), extras=extras)
-        yield content, (*notes, note)
+        content = Stream(
+            name,
+            copy.kind,
+            found.columns,
+            copy.size_bytes,
+            files[-1].read_at,
+            identity_of(path),
+            extras=found.extras,
+            row_count=found.row_count,
+        )
+        yield content, (*found.notes, note)
 
 
 def _marked_text(source: TableSource, hints: ReadAs) -> Iterator[bytes]:

@@ -35,7 +35,9 @@ from node.edge.rpc import Outcome
 from node.edge.vault import (
     Content,
     DuplicateVersion,
+    Source,
     SourceRefused,
+    Stream,
     Vault,
     Version,
     open_source,
@@ -86,17 +88,27 @@ def inherited_schema_note(new: NewVersion, *, is_valid: bool) -> str:
 
 
 async def register_version(
-    session: Session, vault: Vault, content: Content, new: NewVersion, progress: Progress, origin: bytes | None = None
+    session: Session,
+    vault: Vault,
+    content: Content,
+    new: NewVersion,
+    progress: Progress,
+    origin: bytes | None = None,
+    notes: Sequence[str] = (),
 ) -> tuple[Version, Outcome]:
-    """Confirm, encrypt and publish a version without the excluded persons, and ask for its replicas."""
+    """Confirm with the `notes`, encrypt and publish a version without the excluded persons, and ask for replicas."""
     if new.name in vault.derived:
-        raise InvalidArgument(f"{new.name} is derived from other data sets: repeat its join, or choose another --name")
+        raise InvalidArgument(
+            Message.of(
+                "{name} is derived from other data sets: repeat its join, or choose another --name", name=new.name
+            )
+        )
     columns = [column.name for column in content.columns]
     copies = await run_in_thread(lambda: list(_lost_limits(session, vault, new.name, content)))
     renamed = await run_in_thread(lambda: new_name_warnings(session, new.name, columns))
     for note in (*copies, *renamed):
         session.report(note)
-    version = await store_version(session, vault, content, new, progress, origin)
+    version = await store_version(session, vault, content, new, progress, origin, notes=notes)
     outcome = await publish_version(session, vault, version, new)
     await warn_of_outdated(session, [new.name])
     return version, outcome
@@ -136,6 +148,7 @@ async def store_version(
     record_sources: Callable[[], None] | None = None,
     *,
     is_published: bool = True,
+    notes: Sequence[str] = (),
 ) -> Version:
     """Confirm and encrypt a version without the excluded persons. A derived one needs `record_sources`."""
     # Imported lazily: they load pyarrow.
@@ -152,7 +165,7 @@ async def store_version(
         for note in (*filtered.notes, *elsewhere, *grants):
             session.report(note)
         if is_published:
-            session.confirm(Question(_confirmation_fields(new, filtered.content)))
+            session.confirm(Question(_confirmation_fields(new, filtered.content), notes=tuple(notes)))
         else:
             session.confirm(Question(words="Store this in your vault?"))
         advance = progress_counter(progress, filtered.content.plain_bytes)
@@ -170,8 +183,14 @@ async def publish_version(session: Session, vault: Vault, version: Version, new:
     number = await run_in_thread(lambda: _number_on_ledger(session, version))
     if number is not None and number != version.number:
         session.say(
-            f"version {version.number} of {version.name} is version {number} on the ledger, in results and for other "
-            "members, because your vault also numbers unregistered versions, and may lack some after a restore"
+            Message.of(
+                "version {version} of {name} is version {number} on the ledger, in results and for other "
+                "members, because your vault also numbers unregistered versions, and may lack some after a "
+                "restore",
+                version=version.number,
+                name=version.name,
+                number=number,
+            )
         )
     return outcome
 
@@ -185,11 +204,11 @@ def _number_on_ledger(session: Session, version: Version) -> int | None:
 @asynccontextmanager
 async def opened_content(
     session: Session, path: Path, name: str, read_as: Sequence[str]
-) -> AsyncIterator[tuple[Content, Sequence[str]]]:
+) -> AsyncIterator[tuple[Source | Stream, Sequence[str]]]:
     """Inspect a file or folder for the data set `name`. Yields what to store, and the notes for its owner."""
     is_table = kind_by_name(path.name) in TABLE_KINDS.values() or await run_in_thread(lambda: is_parquet_folder(path))
     if not is_table and set(read_as) - {HEADER}:
-        raise InvalidArgument(f"{path} is not a table, so --read-as doesn't apply to it")
+        raise InvalidArgument(Message.of("{file} is not a table, so --read-as doesn't apply to it", file=path))
     read_as = with_fallback(read_as, fallback_encoding(session.folder)) if is_table else read_as
     encodings = list(filter(names_encoding, read_as))
     needs_header_hint = is_table and await run_in_thread(lambda: _check_file_header(session, path, name, read_as))
@@ -265,7 +284,7 @@ def _confirmation_fields(new: NewVersion, source: Content) -> tuple[tuple[str, o
         ("kind", source.kind),
         ("label", new.label),
         ("purpose", new.purpose),
-        ("size", f"{source.plain_bytes:,} bytes"),
+        ("size", Message.of("{count:,} bytes", count=source.plain_bytes)),
         ("columns", columns),
         ("schema", new.schema),
         *([("replicas at", ", ".join(new.holders))] if new.holders else []),

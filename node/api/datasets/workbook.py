@@ -32,12 +32,16 @@ def sheet_content(path: Path, name: str, read_as: Sequence[str]) -> tuple[Stream
     except TableError as error:
         raise SourceRefused(str(error)) from error
     if rows.broken is not None:
-        raise SourceRefused(f"{path}, row {rows.broken.row}: {rows.broken.reason}")
+        raise SourceRefused(
+            Message.of("{file}, row {row}: {reason}", file=path, row=rows.broken.row, reason=rows.broken.reason)
+        )
     if not rows.count:
-        raise SourceRefused(f"{path} has a header but no rows")
+        raise SourceRefused(Message.of("{file} has a header but no rows", file=path))
     # The same rows must give the same bytes, however they were batched, so that a repetition adds no version.
     table = with_lossless_types(cells, types, has_zones=True)
-    content = replace(as_parquet(table, name), original=identity_of(path), has_inferred_types=True)
+    content = replace(
+        as_parquet(table, name), original=identity_of(path), has_inferred_types=True, row_count=rows.count
+    )
     if source.kind != "xlsx":
         return content, (
             *rows.notes,

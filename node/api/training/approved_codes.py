@@ -52,16 +52,23 @@ def with_approved_codes(
     for name, _, code in (pair.rpartition("=") for pair in missing):
         if _is_valid(recipe, name, code):
             raise InvalidArgument(
-                f"you approved this job with {as_options(code_hints([f'{name}={code}']))}, but {code} is also a valid "
-                f"value of that column. If it means missing in this file too, pass that option. If not, pass "
-                f"{as_options(code_hints(real=[f'{name}={code}']))}"
+                Message.of(
+                    "you approved this job with {missing}, but {code} is also a valid value of that column. If it "
+                    "means missing in this file too, pass that option. If not, pass {real}",
+                    missing=Message.remedy("missing", f"{name}={code}"),
+                    code=code,
+                    real=Message.remedy("real", f"{name}={code}"),
+                )
             )
     if missing:
         options = as_options(code_hints(missing))
-        template = (
-            "using {options}, as in your approval of this job. For a value that is real in this file, pass --real"
+        note(
+            Message.finding(
+                "approved-codes-used",
+                "using {options}, as in your approval of this job. For a value that is real in this file, pass --real",
+                options=options,
+            )
         )
-        note(Message.finding("approved-codes-used", template, options=options))
     return (*hints, *code_hints(missing, real))
 
 

@@ -45,12 +45,21 @@ class Predictions:
     """The hints about the input's encoding, which `write` applies too."""
 
     def write(
-        self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = (), keep: Sequence[str] = ()
+        self,
+        data: Path | str,
+        out: Path | str,
+        *,
+        read_as: Sequence[str] = (),
+        keep: Sequence[str] = (),
+        keep_format: bool = False,
     ) -> tuple[str, ...]:
         """Write the predictions to a .csv, .xlsx, .parquet, .npy or .npz file. Returns any warnings.
 
         If both `data` and `out` are tables, the predictions follow the columns of `data`, or of `steps`. `keep` names
         the only ones of those columns to write, such as an id.
+
+        With `keep_format`, a CSV file has the separator, decimal mark, encoding and byte order mark of a CSV input, and
+        its cells as they were written. For another input, it is UTF-8 with a byte order mark, which Excel needs.
         """
         from node.learning.evaluation.outputs import ARRAY_SUFFIXES, write_arrays
         from node.learning.evaluation.predict import write_columns, write_steps, write_with_predictions
@@ -74,8 +83,11 @@ class Predictions:
             if keep:
                 raise InvalidArgument(f"{source.name} is not a table, so it has no columns to keep")
             return write_columns(self.columns, Path(out))
+        hints = (*self.encodings, *read_as)
         try:
-            return write_with_predictions(self.columns, table or source, Path(out), (*self.encodings, *read_as), keep)
+            return write_with_predictions(
+                self.columns, table or source, Path(out), hints, keep, keep_format=keep_format
+            )
         except TableError:
             if keep or not self.is_opaque:
                 raise

@@ -8,6 +8,7 @@ from node.app.consent.entries.approvals import approval_in, find_options, option
 from node.app.consent.entries.shown import Shown
 from node.app.daemon.data_choice import DataChooser
 from node.app.folder.selections import SelectedDataSet, data_name, given_hints
+from node.base.messages import Message
 from node.base.read_hints import CELLWISE, FALLBACK_ENCODING, LEGACY_LAYOUT, as_options, describe_inapplicable
 from node.base.types import Digest
 from node.core.permits import Journal, Kind
@@ -41,12 +42,22 @@ async def choose_hints(
     data = chosen if isinstance(chosen, str) else chosen.data
     earlier_data, earlier = _earlier_hints(shown.journal, _lineage(shown, job))
     read_as = tuple(dict.fromkeys(given)) or (earlier if earlier_data == data else ())
-    notes = [f"your data is read with {as_options(read_as)}{'' if given else ', as before'}"] if read_as else []
+    notes = []
+    if read_as and given:
+        notes.append(Message.of("your data is read with {options}", options=as_options(read_as)))
+    elif read_as:
+        notes.append(Message.of("your data is read with {options}, as before", options=as_options(read_as)))
     if not read_as and not earlier and JobSpec.of(job).start is not None:
         # Only the ledger says which job a model comes from, so it could hide the one that had hints.
         earlier_data, earlier = data, _last_hints(shown.journal, data)
     if dropped := [hint for hint in earlier if hint not in read_as and not hint.startswith(FALLBACK_ENCODING)]:
-        notes.append(f"your earlier approval of {earlier_data} had {as_options(dropped)}, which this one doesn't use")
+        notes.append(
+            Message.of(
+                "your earlier approval of {data} had {options}, which this one doesn't use",
+                data=earlier_data,
+                options=as_options(dropped),
+            )
+        )
     approved = _approved_hints(shown, job)
     if approved is not None and LEGACY_LAYOUT in approved and LEGACY_LAYOUT not in read_as:
         read_as += (LEGACY_LAYOUT,)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from tokenize import TokenError
 
+from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.base.table_formats import TABLE_KINDS, is_compressed, plain_suffix, why_unreadable
 from node.edge.vault.errors import SourceRefused
@@ -53,6 +54,8 @@ class Source:
     """What the file holds besides its columns, such as an unnamed index; None if it was not inspected."""
     encoding: str = ""
     """That of its text which is not UTF-8. Only the copy of a stored version can have one."""
+    row_count: int | None = None
+    """For a table that was inspected."""
 
     @property
     def plain_bytes(self) -> int:
@@ -84,6 +87,16 @@ class Source:
         return self.root / entry.path if self.root.is_dir() else self.root
 
 
+@dataclass(frozen=True, slots=True)
+class Inspection:
+    """What a file holds. `Source` documents the members."""
+
+    columns: tuple[Column, ...]
+    notes: tuple[str, ...] = ()
+    extras: tuple[str, ...] = ()
+    row_count: int | None = None
+
+
 def open_source(path: Path) -> Source:
     """Inspect a file or folder. Raises `SourceRefused` if it cannot be added."""
     require_no_output_link(path)
@@ -96,22 +109,36 @@ def open_source(path: Path) -> Source:
         raise SourceRefused(advice)
     if kind is None:
         extensions = list(KINDS)
-        raise SourceRefused(f"{path} has an unsupported file type: use {', '.join(extensions)}, or a folder of images")
+        raise SourceRefused(
+            Message.of(
+                "{file} has an unsupported file type: use {suffixes}, or a folder of images",
+                file=path,
+                suffixes=", ".join(extensions),
+            )
+        )
     try:
         size = path.stat().st_size
         if size == 0:
-            raise SourceRefused(f"{path} is empty")
-        columns, notes, extras = (_npz_columns(path), (), ()) if kind == "npz" else inspect_table(path, kind)
+            raise SourceRefused(Message.of("{file} is empty", file=path))
+        found = Inspection(_npz_columns(path)) if kind == "npz" else inspect_table(path, kind)
     except OSError as error:
         raise SourceRefused(f"cannot read {path}: {error.strerror or error}") from error
-    require_column_count(path, columns)
-    return Source(path, kind, (_source_file(path.name, size),), columns, notes, extras)
+    require_column_count(path, found.columns)
+    files = (_source_file(path.name, size),)
+    return Source(path, kind, files, found.columns, found.notes, found.extras, row_count=found.row_count)
 
 
 def require_column_count(path: Path, columns: Sequence[Column]) -> None:
     """Raise `SourceRefused` if the ledger cannot describe that many."""
     if not 0 < len(columns) <= COLUMNS_MAX:
-        raise SourceRefused(f"{path} has {len(columns)} columns or arrays; it must have 1 to {COLUMNS_MAX}")
+        raise SourceRefused(
+            Message.of(
+                "{file} has {count} columns or arrays; it must have 1 to {limit}",
+                file=path,
+                count=len(columns),
+                limit=COLUMNS_MAX,
+            )
+        )
 
 
 def unparsed_source(path: Path) -> Source:
@@ -146,10 +173,8 @@ def _source_file(path: str, size_bytes: int) -> SourceFile:
     return SourceFile(path, size_bytes)
 
 
-def inspect_table(
-    path: Path, kind: str, read_as: Sequence[str] = ()
-) -> tuple[tuple[Column, ...], tuple[str, ...], tuple[str, ...]]:
-    """Return (columns, notes, extras). Reads all rows, because the columns' types are published permanently."""
+def inspect_table(path: Path, kind: str, read_as: Sequence[str] = ()) -> Inspection:
+    """Reads all rows, because the columns' types are published permanently."""
     # Imported here, because the daemon does not need this package.
     from node.tables import TableError, file_source, open_rows, parse_read_as
     from node.tables.compressed import is_gzip
@@ -158,19 +183,29 @@ def inspect_table(
     try:
         source = file_source(path)
         if source.kind != kind:
-            raise SourceRefused(f"{path} contains {source.kind} data but has a {kind} extension: rename it")
+            raise SourceRefused(
+                Message.of(
+                    "{file} contains {kind} data but has a {extension} extension: rename it",
+                    file=path,
+                    kind=source.kind,
+                    extension=kind,
+                )
+            )
         if kind == "csv" and not is_compressed(path.name) and is_gzip(source):
-            raise SourceRefused(f"{path} is compressed: rename it to {path.name}.gz")
+            raise SourceRefused(Message.of("{file} is compressed: rename it to {name}.gz", file=path, name=path.name))
         hints = parse_read_as(read_as)
         rows = open_rows(source, read_as=hints)
         extras = () if source.parts else extras_of(source, rows, hints)
     except TableError as error:
         raise SourceRefused(str(error)) from error
     if rows.broken is not None:
-        raise SourceRefused(f"{path}, row {rows.broken.row}: {rows.broken.reason}")
+        raise SourceRefused(
+            Message.of("{file}, row {row}: {reason}", file=path, row=rows.broken.row, reason=rows.broken.reason)
+        )
     if not rows.count:
-        raise SourceRefused(f"{path} has a header but no rows")
-    return tuple(Column(name, type_) for name, type_ in rows.types.items()), rows.notes, extras
+        raise SourceRefused(Message.of("{file} has a header but no rows", file=path))
+    columns = tuple(Column(name, type_) for name, type_ in rows.types.items())
+    return Inspection(columns, rows.notes, extras, rows.count)
 
 
 def _npz_columns(path: Path) -> tuple[Column, ...]:
@@ -179,7 +214,7 @@ def _npz_columns(path: Path) -> tuple[Column, ...]:
             return tuple(_npy_column(path, archive, name) for name in sorted(archive.namelist()))
     except (zipfile.BadZipFile, ValueError, RuntimeError) as error:
         # For a damaged archive, Python may also raise errors about passwords or unknown formats.
-        raise SourceRefused(f"{path} is not a valid NPZ file: {error}") from error
+        raise SourceRefused(Message.of("{file} is not a valid NPZ file: {reason}", file=path, reason=error)) from error
 
 
 def _npy_column(path: Path, archive: zipfile.ZipFile, name: str) -> Column:
@@ -199,5 +234,9 @@ def _npy_column(path: Path, archive: zipfile.ZipFile, name: str) -> Column:
     except (ValueError, EOFError, TokenError, zlib.error) as error:
         raise SourceRefused(f"{name} in {path} is not a valid array: {error}") from error
     if dtype.hasobject:
-        raise SourceRefused(f"{name} in {path} contains Python objects: save numbers or fixed-length strings")
+        raise SourceRefused(
+            Message.of(
+                "{name} in {file} contains Python objects: save numbers or fixed-length strings", name=name, file=path
+            )
+        )
     return Column(name.removesuffix(".npy"), f"{dtype}[{','.join(str(size) for size in shape)}]")

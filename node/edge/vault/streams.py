@@ -50,6 +50,8 @@ class Stream:
     """Those of `Source`. A table that Lepton has written has none, but a copy of a file has that file's."""
     encoding: str = ""
     """Likewise."""
+    row_count: int | None = None
+    """How many rows were read from the file that it was converted from."""
 
     @property
     def files(self) -> tuple[SourceFile, ...]:

@@ -68,7 +68,7 @@ def missing_options(column: str, codes: Sequence[str] = (), rows: Mapping[str, i
     shown = _quotable(codes, rows or {})
     options: list[str] = [Message.remedy("missing", f"{column}={code}") for code in shown]
     if not shown or len(shown) < len(codes):
-        options.append(f"--missing {shlex.quote(f'{column}=CODE')}")
+        options.append(Message.of("--missing {pair}", pair=shlex.quote(f"{column}=CODE")))
     return Message(" ").join(options)
 
 
@@ -92,7 +92,7 @@ def advice_on_classes(label: str, classes: Sequence[str], unlisted: Mapping[str,
     advice = advice_on_codes(label, codes, unlisted)
     if others:
         return advice + _advice_on_additions(label, classes, others)
-    return advice + (". If it is a class, the job must list it" if len(classes) > 2 else "")
+    return advice + (Message.of(". If it is a class, the job must list it") if len(classes) > 2 else "")
 
 
 def _quotable(codes: Sequence[str], rows: Mapping[str, int]) -> list[str]:
@@ -106,23 +106,30 @@ def _advice_on_recoding(label: str, classes: Sequence[str], others: Mapping[str,
     is_coded = not used and why_coded_differently(label, classes, others, is_labelled=False)
     if not others or not (None not in truths or is_signed or is_coded):
         return ""
-    return (
-        ". Your column probably has other names for these classes. Recode it with lepton data convert, or in the query "
-        "of a snapshot"
+    return Message.of(
+        ". Your column probably has other names for these classes. Recode it with lepton data "
+        "convert, or in the query of a snapshot"
     )
 
 
 def _advice_on_additions(label: str, classes: Sequence[str], unlisted: Mapping[str, int]) -> str:
     common = sorted(name for name, rows in unlisted.items() if rows >= SHOWN_ROWS_MIN and name.isprintable())
     if not common or len(common) > _SHOWN_CLASSES_MAX:
-        return ". Correct or remove such rows, or ask the proposer to add their labels to the label's `categories`"
+        return Message.of(
+            ". Correct or remove such rows, or ask the proposer to add their labels to the label's `categories`"
+        )
     if not typed("boolean", pa.array([*classes, *common], pa.string()))[0].null_count:
-        return ". Recode it with lepton data convert, or in the query of a snapshot"
+        return Message.of(". Recode it with lepton data convert, or in the query of a snapshot")
     name, added, listed = (json.dumps(value, ensure_ascii=False) for value in (label, common, [*classes, *common]))
     line = f': label = {{ kind = "categorical", name = {name}, categories = {listed} }}'
-    rare = f". Remove the rows of other labels, which have fewer than {SHOWN_ROWS_MIN} rows each"
+    rare = Message.of(
+        ". Remove the rows of other labels, which have fewer than {count} rows each", count=SHOWN_ROWS_MIN
+    )
     return (
-        f". Map other spellings with lepton data convert, or ask the proposer to add {added[1:-1]} to the job"
+        Message.of(
+            ". Map other spellings with lepton data convert, or ask the proposer to add {labels} to the job",
+            labels=added[1:-1],
+        )
         + (line if len(classes) <= _SHOWN_CLASSES_MAX else "'s label `categories`")
         + (rare if len(common) < len(unlisted) else "")
     )

@@ -48,7 +48,7 @@ def naming_all_codes(recipe: Recipe, path: Path, read_as: Sequence[str]) -> Iter
                 description = _describe(recipe, path, read_as)
         if not description:
             raise
-        raise ErrorWithCodes(str(error), Message("In the whole table, ", description)) from error
+        raise ErrorWithCodes(str(error), Message(Message.of("In the whole table, "), description)) from error
 
 
 def _describe(recipe: Recipe, path: Path, read_as: Sequence[str]) -> str:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import numpy as np
 
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.learning.data.additions import additions_of
 from node.learning.data.anchors import scales_of, targets_of
@@ -254,8 +255,10 @@ def rows_to_train_on(recipe: Recipe, labels: Floats) -> np.ndarray[tuple[int], n
         is_trainable = np.bincount(classes)[classes] >= CATEGORY_ROWS_MIN
     if not is_trainable.any():
         raise LearnerError(
-            f"Too few rows to train on: at least one label needs {CATEGORY_ROWS_MIN} rows, "
-            "or an update could reveal them."
+            Message.of(
+                "Too few rows to train on: at least one label needs {count} rows, or an update could reveal them.",
+                count=CATEGORY_ROWS_MIN,
+            )
         )
     return is_trainable
 

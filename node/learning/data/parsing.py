@@ -199,9 +199,9 @@ def _normalize_cells(column: pa.ChunkedArray) -> pa.Array:
 
 
 def _weights(recipe: Recipe, column: _Column) -> Floats:
-    values = _floats(column, (), "sample weights must be numeric")
-    column.reject_where(np.isnan(values), "the sample weight is missing; fill it in, or remove the row")
-    column.reject_where(values < 0, "the sample weight is negative; use 0 for rows that should not count")
+    values = _floats(column, (), Message.of("sample weights must be numeric"))
+    column.reject_where(np.isnan(values), Message.of("the sample weight is missing; fill it in, or remove the row"))
+    column.reject_where(values < 0, Message.of("the sample weight is negative; use 0 for rows that should not count"))
     if recipe.family.weight_range is not None:
         low, high = recipe.family.weight_range
         limits = f"{recipe.family.name} need sample weights of 0, or from {low:g} to {high:g}; rescale them"
@@ -210,8 +210,10 @@ def _weights(recipe: Recipe, column: _Column) -> Floats:
 
 
 def _numbers(declared: Numeric, column: _Column) -> Floats:
-    values = _floats(column, declared.missing, "if it marks a missing value, add it to the column's `missing` list")
-    column.reject_where(np.abs(values) > VALUE_MAX, f"the magnitude exceeds {VALUE_MAX:g}")
+    values = _floats(
+        column, declared.missing, Message.of("if it marks a missing value, add it to the column's `missing` list")
+    )
+    column.reject_where(np.abs(values) > VALUE_MAX, Message.of("the magnitude exceeds {limit:g}", limit=VALUE_MAX))
     return transformed(declared, values)
 
 
@@ -242,11 +244,14 @@ def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Float
     first = pc.index(invalid, True).as_py()
     cause = cause_of(column.cells[first].as_py()) if first >= 0 and _is_text(column.cells) else None
     if cause and are_bands(column.cells.drop_null().unique().to_pylist()):
-        cause = "the column has bands, so the job must declare it as categorical"
+        cause = Message.of("the column has bands, so the job must declare it as categorical")
     if first >= 0 and not cause and typed("time", column.cells[first : first + 1])[0][0].is_valid:
-        cause = "it is a date, so the job must declare the column as one. If it was drafted from Excel serial numbers, "
-        cause += f"draft it again with --read-as {shlex.quote(f'excel-date={column.name}')}"
-    column.reject_where(invalid, f"not a finite number; {cause or hint}")
+        cause = Message.of(
+            "it is a date, so the job must declare the column as one. If it was drafted from Excel serial numbers, "
+            "draft it again with --read-as {hint}",
+            hint=shlex.quote(f"excel-date={column.name}"),
+        )
+    column.reject_where(invalid, Message.of("not a finite number; {advice}", advice=cause or hint))
     return values
 
 
@@ -289,7 +294,7 @@ class _Matched:
 
 def _categories(declared: Categorical, column: _Column, matched: _Matched, is_private: bool) -> Codes:
     if declared.unknown == "refuse":
-        column.reject_where(matched.codes == UNKNOWN, "the category is not in the recipe")
+        column.reject_where(matched.codes == UNKNOWN, Message.of("the category is not in the recipe"))
     _require_known(declared, matched, is_private)
     return matched.codes
 
@@ -302,7 +307,13 @@ def _open_categories(declared: Categorical, matched: _Matched) -> tuple[Undeclar
 
 def _match_categories(declared: Categorical, column: _Column) -> _Matched:
     if not _has_texts(cells := column.cells):
-        raise LearnerError(f"Column {column.name} has type {cells.type}, but the recipe declares it as categorical.")
+        raise LearnerError(
+            Message.of(
+                "Column {column} has type {type}, but the recipe declares it as categorical.",
+                column=column.name,
+                type=cells.type,
+            )
+        )
     if pa.types.is_floating(cells.type):
         column.reject_where(
             pc.greater(pc.abs(cells), EXACT_INTEGER_MAX).fill_null(False),
@@ -323,8 +334,11 @@ def _match(declared: Categorical, column: _Column) -> _Matched:
     indices, names = encoded.indices.fill_null(len(texts)).to_numpy(), matcher.spellings(texts)
     if column.matching.is_private and matcher.depends_on_other_cells:
         raise LearnerError(
-            f"Column {declared.name} has ambiguous codes, such as 4.1 beside 4.10, or 1 beside 2 for yes and no. For a "
-            "private job, spell its values as the recipe does: map them with lepton data convert."
+            Message.of(
+                "Column {column} has ambiguous codes, such as 4.1 beside 4.10, or 1 beside 2 for yes and no. "
+                "For a private job, spell its values as the recipe does: map them with lepton data convert.",
+                column=declared.name,
+            )
         )
     known = {name: code for code, name in enumerate(declared.categories)} | dict.fromkeys(declared.missing, MISSING)
     codes = np.array([*(known.get(name, UNKNOWN) for name in names), MISSING], np.int32)[indices]
@@ -350,13 +364,21 @@ def _require_known(declared: Categorical, matched: _Matched, is_private: bool) -
     unknown = len(matched.unknown)
     if unknown < SHOWN_ROWS_MIN or 2 * unknown <= (matched.codes != MISSING).sum():
         return
+    expected = ", ".join(map(repr, declared.categories[:3]))
+    if len(declared.categories) > 3:
+        expected = Message.of("{names} and {count} more", names=expected, count=len(declared.categories) - 3)
+    examples = examples_of(Counter(matched.unknown.to_pylist()), declared.categories)
+    alternative = "" if is_private else Message.of(" or set open = true")
     raise LearnerError(
-        f"Column {declared.name}: most rows have categories that are not in the recipe"
-        + examples_of(Counter(matched.unknown.to_pylist()), declared.categories)
-        + f". Expected {', '.join(map(repr, declared.categories[:3]))}"
-        + (f" and {len(declared.categories) - 3} more" if len(declared.categories) > 3 else "")
-        + ". Map them with lepton data convert. If they are new categories, a job must list them"
-        + ("." if is_private else " or set open = true.")
+        Message.of(
+            "Column {column}: most rows have categories that are not in the recipe{examples}. Expected "
+            "{expected}. Map them with lepton data convert. If they are new categories, a job must list "
+            "them{alternative}.",
+            column=declared.name,
+            examples=examples,
+            expected=expected,
+            alternative=alternative,
+        )
     )
 
 
@@ -377,7 +399,9 @@ def _booleans(column: _Column) -> Codes:
 
 def _ticks(column: _Column) -> Codes:
     values, invalid = ticks(column.cells)
-    column.reject_where(invalid, "a checkbox must be empty, yes or no, or have one kind of mark, such as 1 or x")
+    column.reject_where(
+        invalid, Message.of("a checkbox must be empty, yes or no, or have one kind of mark, such as 1 or x")
+    )
     return np.asarray(np.where(values, BOOLEAN_CATEGORIES.index("true"), BOOLEAN_CATEGORIES.index("false")), np.int32)
 
 
@@ -388,11 +412,15 @@ def survival_labels(label: Survival, table: pa.Table, rows: np.ndarray[Any, Any]
     """
     table, rows = select_rows(table, rows, _has_time_and_event(label, table))
     time, event = (_Column.of(table, name, rows) for name in (label.name, label.event))
-    advice = "the time must be a duration, such as the days from diagnosis to the event or the last follow-up"
+    advice = Message.of(
+        "the time must be a duration, such as the days from diagnosis to the event or the last follow-up"
+    )
     times = _floats(time, (), advice)
     time.reject_where(
         ~((times >= 0) & (times <= VALUE_MAX)),
-        f"the time must be between 0 and {VALUE_MAX:g}{advice_on_codes(label.name)}",
+        Message.of(
+            "the time must be between 0 and {limit:g}{advice}", limit=VALUE_MAX, advice=advice_on_codes(label.name)
+        ),
     )
     flags, not_boolean = typed("boolean", event.cells)
     numbers = _to_numpy(pc.if_else(not_boolean, typed("number", event.cells)[0], flags.cast(pa.float64())), np.nan)
@@ -433,7 +461,7 @@ def _labels(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matchin
             notes += _category_notes(recipe.label, matched, codes)
             values = codes.astype(np.float64)
         case str():
-            values = _floats(column, [], "the label must be 0 or 1, or the recipe must list its classes")
+            values = _floats(column, [], Message.of("the label must be 0 or 1, or the recipe must list its classes"))
             is_other = (values != 0) & (values != 1)
             counts = Counter(f"{value:.0f}" for value in values[is_other & (values == np.floor(values))])
             used = [name for name in ("0", "1") if int(name) in values]
@@ -461,4 +489,6 @@ def _is_text(cells: pa.Array) -> bool:
 
 def format_names(names: Sequence[str]) -> str:
     """List the first five names, and count the rest."""
-    return ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")
+    if len(names) <= 5:
+        return ", ".join(names)
+    return Message.of("{names} and {count} more", names=", ".join(names[:5]), count=len(names) - 5)

@@ -66,7 +66,10 @@ def _outside_range(recipe: Recipe, rows: Rows) -> dict[str, str]:
                 values = nonzero
             if 2 * np.count_nonzero((values < low) | (values > high)) > len(values):
                 reasons[column.name] = _describe(
-                    column, values, _format_range(*(f"{end:.15g}" for end in column.range)), "the job expects"
+                    column,
+                    values,
+                    _format_range(*(f"{end:.15g}" for end in column.range)),
+                    Message.of("the job expects"),
                 )
     return reasons
 
@@ -125,10 +128,12 @@ def _why_far(recipe: Recipe, column: Numeric, values: Floats, scaling: Standardi
     low, high = scaling.mean - 2 * scaling.scale, scaling.mean + 2 * scaling.scale
     expected = _format_range(format_value(column, low), format_value(column, high))
     if low < 0 <= values.min():
-        expected = f"0 to {format_value(column, high)}"
-        expected += f", on average {format_value(column, scaling.mean)}" if scaling.mean > 0 else ""
+        expected = Message.of("0 to {high}", high=format_value(column, high))
+        expected += (
+            Message.of(", on average {mean}", mean=format_value(column, scaling.mean)) if scaling.mean > 0 else ""
+        )
     shown = values if is_shifted else _measurements(values)
-    return _describe(column, shown, expected, "the model was trained on about")
+    return _describe(column, shown, expected, Message.of("the model was trained on about"))
 
 
 def _is_shifted(column: Numeric, values: Floats, scaling: Standardization) -> bool:
@@ -203,8 +208,13 @@ def _present(values: Floats) -> Floats:
 
 def _describe(column: Numeric, values: Floats, expected: str, expectation: str) -> str:
     typical = _format_range(*(format_value(column, end) for end in np.quantile(values, (0.1, 0.9)).tolist()))
-    return f"most values are {typical}, but {expectation} {expected}" + (f" {column.unit}" if column.unit else "")
+    return Message.of(
+        "most values are {typical}, but {expectation} {expected}",
+        typical=typical,
+        expectation=expectation,
+        expected=expected,
+    ) + (f" {column.unit}" if column.unit else "")
 
 
 def _format_range(low: str, high: str) -> str:
-    return low if low == high else f"{low} to {high}"
+    return low if low == high else Message.of("{low} to {high}", low=low, high=high)

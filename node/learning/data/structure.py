@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.base.column_names import named_like_person_ids
+from node.base.messages import Message
 from node.learning.data.arrays import Floats, Indices
 from node.learning.spec.settings import Latest
 from node.tables import plain, typed
@@ -53,8 +54,8 @@ class Structure:
     def evidence(self) -> str:
         """Why the table looks like a log."""
         if self.group is None:
-            return f"the times in {self.time} are regular"
-        return f"{self.group} and {self.time} identify the rows"
+            return Message.of("the times in {column} are regular", column=self.time)
+        return Message.of("{group} and {time} identify the rows", group=self.group, time=self.time)
 
     @property
     def held_out(self) -> str | Latest:

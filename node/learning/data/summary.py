@@ -100,8 +100,11 @@ def summarize(
         outside = outside_bounds(recipe, all_rows) | outside
     if are_identical:
         notes.append(
-            f"all {rows.count} examples have identical inputs, so the model cannot learn to tell them apart: check "
-            "the job's columns"
+            Message.of(
+                "all {count} examples have identical inputs, so the model cannot learn to tell them apart: "
+                "check the job's columns",
+                count=rows.count,
+            )
         )
     if finds_codes:
         codes += suspected_codes(recipe, all_rows)
@@ -123,8 +126,11 @@ def _notes_on_split(recipe: Recipe, training: Rows, all_rows: Rows) -> Iterator[
     splits = recipe.held_out and recipe.series_fields and recipe.privacy is None and recipe.evaluation is None
     if splits and not isinstance(rule, ByRow) and training.count == all_rows.count:
         yield (
-            f"column {rule.column} has too few distinct values to hold any out, so you train on all your rows, and "
-            "only other members can evaluate the job's models"
+            Message.of(
+                "column {column} has too few distinct values to hold any out, so you train on all your rows, "
+                "and only other members can evaluate the job's models",
+                column=rule.column,
+            )
         )
 
 
@@ -162,8 +168,13 @@ def _notes_on_classes(recipe: Recipe, labels: Floats) -> list[str]:
         require_enough_examples(len(labels))
         is_trainable = np.ones(len(labels), np.bool_)
         notes = [
-            f"column {recipe.label_name}: label {names[index]} has fewer than {CATEGORY_ROWS_MIN} training rows, which "
-            "the histograms could reveal"
+            Message.of(
+                "column {column}: label {label} has fewer than {count} training rows, which the histograms "
+                "could reveal",
+                column=recipe.label_name,
+                label=names[index],
+                count=CATEGORY_ROWS_MIN,
+            )
             for index, count in enumerate(np.bincount(labels.astype(np.int64)))
             if 0 < count < CATEGORY_ROWS_MIN
         ]

@@ -66,7 +66,11 @@ def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumber
     """
     opened = _open(path, (*rows.read_as, "codes"), columns=[column], texts={column: ()}, only=True, in_memory=True)
     if column not in opened.names:
-        raise LearnerError(f"{path.name} is missing the column {column}, which the recipe requires.")
+        raise LearnerError(
+            Message.of(
+                "{file} is missing the column {column}, which the recipe requires.", file=path.name, column=column
+            )
+        )
     table, numbers = joined(checked_batches(path, opened.batches))
     if len(numbers) != rows.count + rows.unlabelled:
         raise LearnerError(f"{path.name} changed while it was read. Use a copy that nothing writes to.")
@@ -109,16 +113,29 @@ def open_columns(
     )
     missing_columns = [name for name in required if name not in opened.names]
     if missing_columns:
-        noun = "column" if len(missing_columns) == 1 else "columns"
+        if len(missing_columns) == 1:
+            raise LearnerError(
+                Message.of(
+                    "{file} is missing the column {column}, which the recipe requires.",
+                    file=path.name,
+                    column=missing_columns[0],
+                )
+            )
+        absent = format_names(missing_columns)
         raise LearnerError(
-            f"{path.name} is missing the {noun} {format_names(missing_columns)}, which the recipe requires."
+            Message.of(
+                "{file} is missing the columns {columns}, which the recipe requires.", file=path.name, columns=absent
+            )
         )
     _require_usable(opened, required)
     coded = [name for name, _ in parse_read_as(read_as).missing]
     if names := list(match_names(recipe.checkboxes, coded).values()):
         raise LearnerError(
-            f"Column {names[0]} is a checkbox, in which a missing value would count as no. Remove its --missing "
-            "option, and correct those cells or remove their rows."
+            Message.of(
+                "Column {column} is a checkbox, in which a missing value would count as no. Remove its "
+                "--missing option, and correct those cells or remove their rows.",
+                column=names[0],
+            )
         )
     if is_cellwise:
         return in_standard_form(recipe, opened, _number_columns(recipe, required), parse_read_as(read_as))
@@ -178,7 +195,7 @@ def collect_rows(
     """Load and validate all rows from `open_columns`. Raises `LearnerError`."""
     table, rows = joined(checked_batches(path, opened.batches))
     if not table.num_rows:
-        raise LearnerError(f"{path.name} has no rows.")
+        raise LearnerError(Message.of("{file} has no rows.", file=path.name))
     matching = Matching.of(recipe, opened, read_as, categories)
     kept = is_example(recipe, table, matching) if labelled else np.ones(len(rows), np.bool_)
     require_labels(recipe, path, kept)
@@ -265,7 +282,7 @@ def with_timeline(
             "column {column}: {where} have two spellings of one id, which count as two {units}. Use one spelling",
             column=recipe.group,
             where=where,
-            units="privacy units" if matching.is_private else "groups in this model",
+            units=Message.of("privacy units") if matching.is_private else Message.of("groups in this model"),
         )
     return replace(rows, timeline=timeline, notes=(*rows.notes, finding))
 
@@ -311,11 +328,19 @@ def require_labels(recipe: Recipe, path: Path, kept: Mask) -> None:
         return
     if recipe.weight is not None:
         raise LearnerError(
-            f"{path.name} has no rows to use: in every row, {_why_excluded(recipe)}. Check these columns, or run the "
-            "job without this data."
+            Message.of(
+                "{file} has no rows to use: in every row, {reason}. Check these columns, or run the job "
+                "without this data.",
+                file=path.name,
+                reason=_why_excluded(recipe),
+            )
         )
     raise LearnerError(
-        f"{path.name} has no labelled rows: {_label_source(recipe)} is empty or a missing code in every row."
+        Message.of(
+            "{file} has no labelled rows: {label} is empty or a missing code in every row.",
+            file=path.name,
+            label=_label_source(recipe),
+        )
     )
 
 
@@ -399,4 +424,6 @@ def _require_usable(opened: tables.Rows, names: Sequence[str]) -> None:
 
 def _reject_broken(path: Path, broken: tables.BrokenRow | None) -> None:
     if broken is not None:
-        raise LearnerError(f"{path.name}, row {broken.row}: {broken.reason}.")
+        raise LearnerError(
+            Message.of("{file}, row {row}: {reason}.", file=path.name, row=broken.row, reason=broken.reason)
+        )

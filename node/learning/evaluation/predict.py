@@ -1,7 +1,7 @@
 """Applies a model file to raw rows, for prediction and evaluation."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import itemgetter
 from pathlib import Path
 from typing import Any
@@ -10,8 +10,10 @@ import numpy as np
 import pyarrow
 
 from node.base.buffers.views import Buffer
+from node.base.messages import Message
 from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LearnerError
+from node.base.table_formats import table_kind
 from node.learning.backends import backend_for
 from node.learning.data.arrays import Indices
 from node.learning.data.codes import check_inputs
@@ -31,6 +33,8 @@ from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.trees import Trees
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as, with_output_types
+from node.tables.text_format import TextFormat
+from node.tables.verbatim import verbatim_rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,8 +84,12 @@ def predict(
             note(line)
     if setting := _class_weighting(recipe):
         note(
-            f"these probabilities are not calibrated: the model was trained with {setting}, so it overstates the "
-            "classes that have more weight. Use them to rank rows, or train without it to estimate risks"
+            Message.of(
+                "these probabilities are not calibrated: the model was trained with {setting}, so it "
+                "overstates the classes that have more weight. Use them to rank rows, or train without it to "
+                "estimate risks",
+                setting=setting,
+            )
         )
     predicted = rows.part(selected) if future else rows
     outputs = backend.predict(model, with_fallback(model, rows, predicted, note), note)
@@ -181,7 +189,9 @@ def _columns_of(outputs: Sequence[Any], file: Buffer, threshold: Threshold | Non
         return flat_columns("prediction", outputs or [None]) or {}
     if _are_arrays(outputs):
         if threshold is not None:
-            raise LearnerError("A threshold needs one probability per row, but this model predicts arrays. Remove it.")
+            raise LearnerError(
+                Message.of("A threshold needs one probability per row, but this model predicts arrays. Remove it.")
+            )
         return flat_columns(f"{recipe.label_name}_probability", outputs) or {}
     return {column.name: list(map(column.value, outputs)) for column in _output_columns(file, threshold)}
 
@@ -197,14 +207,22 @@ def write_with_predictions(
     out: Path,
     read_as: Sequence[str],
     keep: Sequence[str] = (),
+    *,
+    keep_format: bool = False,
 ) -> tuple[str, ...]:
     """Write the rows of `data` to `out` with `columns` appended, and return notes for the user.
 
-    `keep` names the columns of `data` to write; by default, all. Raises `TableError` or `OSError`.
+    `keep` names the columns of `data` to write; by default, all. For `keep_format`, see `Predictions.write`.
+    Raises `TableError` or `OSError`.
     """
     source = file_source(data) if isinstance(data, Path) else data
-    rows = open_rows(source, for_analysis=True, read_as=parse_read_as(read_as))
-    table = pyarrow.Table.from_batches([batch.cells for batch in rows.batches])
+    hints = parse_read_as(read_as)
+    rows = open_rows(source, for_analysis=True, read_as=hints)
+    text_format = TextFormat() if keep_format else None
+    if keep_format and source.kind == table_kind(out.name) == "csv":
+        table, text_format = verbatim_rows(source, rows, hints)
+    else:
+        table = pyarrow.Table.from_batches([batch.cells for batch in rows.batches])
     # A Parquet file declares its types: a text column of digits stays text.
     if source.kind != "parquet":
         table = with_output_types(table, rows.types, out)
@@ -213,13 +231,33 @@ def write_with_predictions(
         if name in table.column_names:
             where = data if isinstance(data, Path) else data.name
             raise TableError(
-                f"{where} already has a column {name}, which conflicts with a prediction column: rename it"
+                Message.of(
+                    "{file} already has a column {column}, which conflicts with a prediction column: rename it",
+                    file=where,
+                    column=name,
+                )
             )
         if len(cells) != table.num_rows:
-            note = f"wrote only the predictions: load_data returned {len(cells)} examples for {table.num_rows} rows"
+            note = Message.of(
+                "wrote only the predictions: load_data returned {count} examples for {rows} rows",
+                count=len(cells),
+                rows=table.num_rows,
+            )
             return note, *write_columns(columns, out)
         table = table.append_column(name, pyarrow.array(cells))
-    return _write(table, out)
+    if text_format is None or text_format.can_encode(_texts_of(columns)):
+        return _write(table, out, text_format)
+    note = Message.of(
+        "the predictions are written as UTF-8, because {encoding} lacks characters of the model's label or classes",
+        encoding=text_format.encoding,
+    )
+    return note, *_write(table, out, replace(text_format, encoding="utf-8", mark=TextFormat().mark))
+
+
+def _texts_of(columns: Mapping[str, Sequence[Any]]) -> str:
+    """The names of the columns, and their distinct texts."""
+    texts = {cell for cells in columns.values() for cell in cells if isinstance(cell, str)}
+    return "".join((*columns, *texts))
 
 
 def write_columns(columns: Mapping[str, Sequence[Any]], out: Path) -> tuple[str, ...]:
@@ -241,12 +279,18 @@ def write_steps(
 def _kept_columns(table: pyarrow.Table, keep: Sequence[str]) -> pyarrow.Table:
     for name in keep:
         if name not in table.column_names:
-            raise TableError(f"cannot keep {name!r}: choose among the input's columns {', '.join(table.column_names)}")
+            raise TableError(
+                Message.of(
+                    "cannot keep {column}: choose among the input's columns {columns}",
+                    column=repr(name),
+                    columns=", ".join(table.column_names),
+                )
+            )
     return table.select(list(dict.fromkeys(keep))) if keep else table
 
 
-def _write(table: pyarrow.Table, out: Path) -> tuple[str, ...]:
-    with open_writer(out) as writer:
+def _write(table: pyarrow.Table, out: Path, text_format: TextFormat | None = None) -> tuple[str, ...]:
+    with open_writer(out, text_format=text_format) as writer:
         for batch in table.to_batches():
             writer.write(batch)
     return writer.notes
@@ -282,15 +326,21 @@ def _output_columns(file: Buffer, threshold: Threshold | None) -> list[_OutputCo
     label = recipe.label_name
 
     def of_class(name: str, value: Callable[[Any], float]) -> _OutputColumn:
-        return _OutputColumn(f"{label}_probability_{name}", f"the probability that {label} is {name}", value)
+        return _OutputColumn(
+            f"{label}_probability_{name}",
+            Message.of("the probability that {label} is {value}", label=label, value=name),
+            value,
+        )
 
     if recipe.label is None:
         return []
     if isinstance(recipe.label, Survival):
-        meaning = f"the log relative hazard of {recipe.label.event}: higher means an earlier event"
+        meaning = Message.of(
+            "the log relative hazard of {event}: higher means an earlier event", event=recipe.label.event
+        )
         return [_OutputColumn(f"{recipe.label.event}_risk", meaning, float)]
     if isinstance(recipe.label, Numeric):
-        return [_OutputColumn(f"{label}_predicted", f"the predicted value of {label}", float)]
+        return [_OutputColumn(f"{label}_predicted", Message.of("the predicted value of {label}", label=label), float)]
     if not recipe.classes:
         return [
             *(
@@ -298,16 +348,18 @@ def _output_columns(file: Buffer, threshold: Threshold | None) -> list[_OutputCo
                 if threshold
                 else []
             ),
-            _OutputColumn(f"{label}_probability", f"the probability that {label} is 1", float),
+            _OutputColumn(f"{label}_probability", Message.of("the probability that {label} is 1", label=label), float),
             of_class("0", lambda output: 1 - output),
             of_class("1", float),
         ]
     class_of = threshold.class_of if threshold else _most_likely
     return [
-        _OutputColumn(f"{label}_predicted", threshold.meaning if threshold else "the most likely class", class_of),
+        _OutputColumn(
+            f"{label}_predicted", threshold.meaning if threshold else Message.of("the most likely class"), class_of
+        ),
         _OutputColumn(
             f"{label}_probability",
-            "the probability of the predicted class; to rank rows, use the column of a specific class",
+            Message.of("the probability of the predicted class; to rank rows, use the column of a specific class"),
             lambda output: output[class_of(output)],
         ),
         *(of_class(name, itemgetter(name)) for name in recipe.classes),

@@ -4,6 +4,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.learning.spec.recipe import Recipe
 
@@ -21,17 +22,34 @@ class Threshold:
         """Read a probability of the second class, or `CLASS=PROBABILITY`. Raises `LearnerError`."""
         classes = recipe.classes or ("0", "1")
         if not recipe.is_classification or len(classes) > 2:
-            has = f"has {len(classes)} classes" if recipe.is_classification else "predicts no classes"
-            raise LearnerError(f"A threshold needs a 0/1 label or two classes, but this model {has}. Remove it.")
+            has = (
+                Message.of("has {count} classes", count=len(classes))
+                if recipe.is_classification
+                else Message.of("predicts no classes")
+            )
+            raise LearnerError(
+                Message.of("A threshold needs a 0/1 label or two classes, but this model {has}. Remove it.", has=has)
+            )
         name, separator, number = str(given).rpartition("=")
         if separator and name not in classes:
-            raise LearnerError(f"The threshold names the class {name!r}, but the model has {' and '.join(classes)}.")
+            raise LearnerError(
+                Message.of(
+                    "The threshold names the class {name}, but the model has {first} and {second}.",
+                    name=repr(name),
+                    first=classes[0],
+                    second=classes[1],
+                )
+            )
         try:
             value = float(number)
         except ValueError:
             value = math.nan
         if not 0 <= value <= 1:
-            raise LearnerError(f"The threshold must be a probability from 0 to 1, such as 0.2, not {number!r}.")
+            raise LearnerError(
+                Message.of(
+                    "The threshold must be a probability from 0 to 1, such as 0.2, not {value}.", value=repr(number)
+                )
+            )
         negative, positive = classes[::-1] if name == classes[0] else classes
         return Threshold(value, positive, negative)
 
@@ -43,4 +61,9 @@ class Threshold:
     @property
     def meaning(self) -> str:
         """The rule in words."""
-        return f"{self.positive} if its probability is at least {self.value}, and otherwise {self.negative}"
+        return Message.of(
+            "{positive} if its probability is at least {value}, and otherwise {negative}",
+            positive=self.positive,
+            value=self.value,
+            negative=self.negative,
+        )

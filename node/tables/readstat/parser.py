@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from node.base.extras import install_extra
 from node.base.file_limits import CELLS, require_row_size, require_shape
+from node.base.messages import Message
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.encoding import undecodable
 from node.tables.errors import TableError, reporting_limits
@@ -67,8 +68,12 @@ class StatisticalFile:
             import pyreadstat
         except ImportError as error:
             raise TableError(
-                f"{source.name} is in {STATISTICAL_KINDS[source.kind]} format, which needs pyreadstat. "
-                f"Install it: {install_extra('readstat')}"
+                Message.of(
+                    "{file} is in {format} format, which needs pyreadstat. Install it: {command}",
+                    file=source.name,
+                    format=STATISTICAL_KINDS[source.kind],
+                    command=install_extra("readstat"),
+                )
             ) from error
         self._source = source
         self.kind = source.kind
@@ -207,12 +212,19 @@ class StatisticalFile:
             raise TableError(f"{source.name} {error}") from error
         except UnicodeError as error:
             raise TableError(
-                f"{source.name} is damaged, or has long text (strL) that is not UTF-8: export it again as Unicode"
+                Message.of(
+                    "{file} is damaged, or has long text (strL) that is not UTF-8: export it again as Unicode",
+                    file=source.name,
+                )
             ) from error
         except (*self._errors, ValueError, TypeError, OverflowError, IndexError, struct.error) as error:
             raise TableError(
-                f"{source.name} is damaged, or not in {STATISTICAL_KINDS[source.kind]} format ({error}): "
-                "copy or export it again"
+                Message.of(
+                    "{file} is damaged, or not in {format} format ({reason}): copy or export it again",
+                    file=source.name,
+                    format=STATISTICAL_KINDS[source.kind],
+                    reason=error,
+                )
             ) from error
 
 

@@ -158,7 +158,7 @@ def _range_notes(chosen: DeclaredTable, tables: Sequence[DeclaredTable], marks: 
         "cells, pass {option}",
         table=_shown_range(chosen),
         used=str(marks.used),
-        others=f" and tables in {listed(others, 'ranges')}" if others else "",
+        others=Message.of(" and tables in {ranges}", ranges=listed(others, "ranges")) if others else "",
         option=Message.option("--read-as range=FIRST:LAST"),
     )
     return [warning]

@@ -1,6 +1,5 @@
 """Finds the missing-value codes and Excel serial dates in the table from which a job is drafted."""
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -50,7 +49,10 @@ def with_codes(column: Input, codes: Codes) -> Input:
     if not codes:
         return column
     rows = {_category_name(code) if column.kind == "categorical" else code.value: code.rows for code in codes}
-    remarks = (f"{value} probably means missing: it is in {counted(count, 'row')}" for value, count in rows.items())
+    remarks = (
+        Message.of("{value} probably means missing: it is in {rows}", value=value, rows=counted(count, "row"))
+        for value, count in rows.items()
+    )
     missing = () if column.kind == "date" else (*column.missing, *rows)
     return replace(column, missing=missing, remarks=(*remarks, *column.remarks))
 
@@ -66,13 +68,7 @@ def code_notes(codes: Sequence[SuspectedCode]) -> list[str]:
         return []
     options = Message(" ").join(Message.remedy("real", f"{code.column}={code.value}") for code in codes)
     listed = Message(", ").join(
-        Message.of(
-            "{value} in {column} ({count:,} {rows})",
-            value=code.value,
-            column=code.column,
-            count=code.rows,
-            rows="row" if code.rows == 1 else "rows",
-        )
+        Message.of("{value} in {column} ({rows})", value=code.value, column=code.column, rows=counted(code.rows, "row"))
         for code in codes
     )
     template = "treated as missing-value codes: {codes}. For any that is a real value, draft again with {options}"
@@ -99,13 +95,17 @@ def with_date_warnings(inputs: Sequence[Input], table: Any, file_kind: str) -> t
 def _serials(name: str, cells: Any, file_kind: str) -> list[str]:
     if not (evidence := why_serial_dates(name, cells)):
         return []
-    advice = f"draft again with --read-as {shlex.quote(f'excel-date={name}')}"
+    advice = Message.of("draft again with {option}", option=Message.remedy("read_as", f"excel-date={name}"))
     if file_kind in STATISTICAL_KINDS:
         return [
-            "looks like day counts. Stata and SAS count from 1960: give the variable a date format, and save the file "
-            f"again. If they came from Excel ({evidence}), {advice}"
+            Message.of(
+                "looks like day counts. Stata and SAS count from 1960: give the variable a date format, and "
+                "save the file again. If they came from Excel ({evidence}), {advice}",
+                evidence=evidence,
+                advice=advice,
+            )
         ]
-    return [f"looks like Excel serial dates ({evidence}). If so, {advice}"]
+    return [Message.of("looks like Excel serial dates ({evidence}). If so, {advice}", evidence=evidence, advice=advice)]
 
 
 def _numbers(cells: Any) -> Any:

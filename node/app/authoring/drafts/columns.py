@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from node.app.authoring.files.schemafile import RARE_ROWS
 from node.app.text.units import counted
 from node.base.column_names import is_named_as_count
+from node.base.messages import Message
 from node.base.text import unsafe_character
 from node.base.time_zones import NO_ZONE
 from node.base.toml_text import to_toml
@@ -46,7 +47,7 @@ SKEW_MAX: Final = 3.0
 """A column with a higher skewness is log-transformed, if that reduces the skew enough."""
 DATE_PARTS: Final = {"date": ("month", "weekday"), "time": ("month", "weekday", "hour")}
 """The features of each type of date."""
-_UNTYPED = "it has lists or binary data; if that is text, convert the file to CSV"
+_UNTYPED = Message.of("it has lists or binary data; if that is text, convert the file to CSV")
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +95,7 @@ def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, sp
     `splits_values` is that of the model's `Drafter`.
     """
     if not column.values:
-        return Input(column.name, why_not="all values are missing")
+        return Input(column.name, why_not=Message.of("all values are missing"))
     if not column.types:
         return Input(column.name, why_not=_UNTYPED)
     if is_checkbox(column.name, cells, column.markers):
@@ -110,8 +111,11 @@ def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, sp
     if distinct > 1 or not entry.kind:
         return entry
     if column.missing:
-        return replace(entry, why_not=f"it has only one value, and is missing in {counted(column.missing, 'row')}")
-    return replace(entry, why_not="all rows have the same value")
+        return replace(
+            entry,
+            why_not=Message.of("it has only one value, and is missing in {rows}", rows=counted(column.missing, "row")),
+        )
+    return replace(entry, why_not=Message.of("all rows have the same value"))
 
 
 def _compact_dates(column: DraftColumn, cells: Any) -> Input | None:
@@ -119,13 +123,26 @@ def _compact_dates(column: DraftColumn, cells: Any) -> Input | None:
     if not (layout := date_layout(column, cells)):
         return None
     if not layout.startswith("YYYY"):
-        return Input(column.name, why_not=f"probably dates written as {layout}; write them as 2024-01-31 to use them")
+        return Input(
+            column.name,
+            why_not=Message.of(
+                "probably dates written as {layout}; write them as 2024-01-31 to use them", layout=layout
+            ),
+        )
     parts = DATE_PARTS["date" if layout == "YYYYMMDD" else "time"]
-    remarks = (f"dates written as {layout}", *_missing_remarks(column))
+    remarks = (Message.of("dates written as {layout}", layout=layout), *_missing_remarks(column))
     entry = Input(column.name, "date", parts=parts, zone=NO_ZONE, remarks=remarks)
     if invalid := pc.sum(times_of(cells)[1]).as_py():
-        advice = "correct them, or declare their values with --missing"
-        return replace(entry, why_not=f"dates written as {layout}, but not in {counted(invalid, 'cell')}; {advice}")
+        advice = Message.of("correct them, or declare their values with --missing")
+        return replace(
+            entry,
+            why_not=Message.of(
+                "dates written as {layout}, but not in {cells}; {advice}",
+                layout=layout,
+                cells=counted(invalid, "cell"),
+                advice=advice,
+            ),
+        )
     return entry
 
 
@@ -142,8 +159,12 @@ def as_label(column: DraftColumn, cells: Any) -> Input:
 
 def identifier_reason(name: str, evidence: str, *, repeats: bool) -> str:
     """Why an identifier is excluded."""
-    advice = f"; to hold out whole groups of rows, set held_out = {to_toml(name)}" if repeats else ""
-    return f"probably an identifier ({evidence}){advice}"
+    advice = (
+        Message.of("; to hold out whole groups of rows, set held_out = {column}", column=to_toml(name))
+        if repeats
+        else ""
+    )
+    return Message.of("probably an identifier ({evidence}){advice}", evidence=evidence, advice=advice)
 
 
 def _feature(column: DraftColumn, cells: Any, distinct: int, keeps_flags: bool, splits_values: bool) -> Input:
@@ -156,19 +177,23 @@ def _feature(column: DraftColumn, cells: Any, distinct: int, keeps_flags: bool, 
         return entry
     if entry.kind == "boolean":
         if keeps_flags and not is_named_as_count(column.name):
-            return _remarked(entry, "only 0 and 1 here; if it is a count, make it numeric")
-        return _remarked(_numeric(column, cells), "only 0 and 1 here, but numeric in case it is a count")
+            return _remarked(entry, Message.of("only 0 and 1 here; if it is a count, make it numeric"))
+        return _remarked(_numeric(column, cells), Message.of("only 0 and 1 here, but numeric in case it is a count"))
     if evidence := why_code(column, cells):
         return _code(column, cells, evidence, texts_max)
     if entry.kind == "categorical":
         if is_named_as_count(column.name):
-            return _remarked(_numeric(column, cells), "numeric, because its name suggests a count")
+            return _remarked(_numeric(column, cells), Message.of("numeric, because its name suggests a count"))
         if splits_values:
             # As a category, a rare count would be treated as missing.
-            return _remarked(_numeric(column, cells), "single digits; trees can split them even if they are codes")
-        return _remarked(entry, "a few single digits, so probably codes; if it is a count, make it numeric")
+            return _remarked(
+                _numeric(column, cells), Message.of("single digits; trees can split them even if they are codes")
+            )
+        return _remarked(entry, Message.of("a few single digits, so probably codes; if it is a count, make it numeric"))
     if distinct == column.values >= IDENTIFIER_ROWS_MIN:
-        return _remarked(entry, "all values differ, but are spread like amounts; remove it if it is an identifier")
+        return _remarked(
+            entry, Message.of("all values differ, but are spread like amounts; remove it if it is an identifier")
+        )
     return entry
 
 
@@ -177,10 +202,18 @@ def _code(column: DraftColumn, cells: Any, evidence: str, texts_max: int) -> Inp
     texts = map(str, cell_texts(distinct.field("values")))
     spelled = Counter(dict(zip(texts, distinct.field("counts").to_pylist(), strict=True)))
     counts = dict(sorted(merged_spellings(spelled).items()))
-    reason = f"a code, not a quantity ({evidence})"
+    reason = Message.of("a code, not a quantity ({evidence})", evidence=evidence)
     if len(counts) > min(texts_max, column.values / ROWS_PER_CATEGORY_MIN):
-        advice = "group them, such as by their first digits"
-        return Input(column.name, why_not=f"{reason}, with too many values for categories ({len(counts):,}); {advice}")
+        advice = Message.of("group them, such as by their first digits")
+        return Input(
+            column.name,
+            why_not=Message.of(
+                "{reason}, with too many values for categories ({count:,}); {advice}",
+                reason=reason,
+                count=len(counts),
+                advice=advice,
+            ),
+        )
     return _remarked(categorical(column, counts), reason)
 
 
@@ -197,16 +230,25 @@ def without_unsafe_text(column: Input) -> Input:
     """Remove what a recipe would reject: names and values with control characters."""
     if character := unsafe_character(column.name):
         escaped = column.name.encode("unicode_escape").decode()
-        return Input(escaped, why_not=f"its name contains the control character {character}; rename it")
+        return Input(
+            escaped,
+            why_not=Message.of("its name contains the control character {character}; rename it", character=character),
+        )
     unsafe = {value: found for value in (*column.categories, *column.rare) if (found := unsafe_character(value))}
     if not unsafe:
         return column
-    problem = f"{counted(len(unsafe), 'value')} with a control character, such as {next(iter(unsafe.values()))}"
+    problem = Message.of(
+        "{values} with a control character, such as {character}",
+        values=counted(len(unsafe), "value"),
+        character=next(iter(unsafe.values())),
+    )
     categories = tuple(value for value in column.categories if value not in unsafe)
     if not categories:
-        return Input(column.name, why_not=f"it has {problem}; remove those characters")
+        return Input(column.name, why_not=Message.of("it has {problem}; remove those characters", problem=problem))
     rare = tuple(value for value in column.rare if value not in unsafe)
-    return _remarked(replace(column, categories=categories, rare=rare), f"not listed: {problem}")
+    return _remarked(
+        replace(column, categories=categories, rare=rare), Message.of("not listed: {problem}", problem=problem)
+    )
 
 
 def by_type(column: DraftColumn, cells: Any, texts_max: int = TEXTS_MAX) -> Input:
@@ -226,20 +268,33 @@ def _text(column: DraftColumn, cells: Any, texts_max: int) -> Input:
     _, wrong = typed("number", cells)
     non_numeric = pc.sum(wrong).as_py() or 0
     if 2 * non_numeric < column.values:
-        advice = "fix them with lepton data convert, or declare the column numeric and list them in `missing`"
+        advice = Message.of(
+            "fix them with lepton data convert, or declare the column numeric and list them in `missing`"
+        )
         return Input(
-            column.name, why_not=f"mostly numeric, but not in {non_numeric:,} of {column.values:,} cells; {advice}"
+            column.name,
+            why_not=Message.of(
+                "mostly numeric, but not in {count:,} of {total:,} cells; {advice}",
+                count=non_numeric,
+                total=column.values,
+                advice=advice,
+            ),
         )
     counts = _value_counts(as_text(cells))
     if len(counts) > min(texts_max, column.values / ROWS_PER_CATEGORY_MIN):
-        return Input(column.name, why_not=f"probably free text (distinct values: {len(counts):,})")
+        return Input(
+            column.name, why_not=Message.of("probably free text (distinct values: {count:,})", count=len(counts))
+        )
     return categorical(column, counts)
 
 
 def categorical(column: DraftColumn, counts: dict[str, int]) -> Input:
     """The entry for a categorical column, given the number of rows in each category."""
     if max(map(len, counts)) > TEXT_CHARACTERS_MAX:
-        return Input(column.name, why_not=f"probably free text (values longer than {TEXT_CHARACTERS_MAX} characters)")
+        return Input(
+            column.name,
+            why_not=Message.of("probably free text (values longer than {limit} characters)", limit=TEXT_CHARACTERS_MAX),
+        )
     merged = merged_spellings(Counter(counts), list(filter(is_na, counts)))
     if len(merged) < len(counts):
         counts = dict(sorted(merged.items()))
@@ -255,7 +310,7 @@ def _numeric(column: DraftColumn, cells: Any) -> Input:
     values, _ = typed("number", cells)
     numbers = np.asarray(values.drop_null(), np.float64)
     remarks = list(_missing_remarks(column))
-    remarks.append(f"range in your data: {numbers.min():.6g} to {numbers.max():.6g}")
+    remarks.append(Message.of("range in your data: {low:.6g} to {high:.6g}", low=numbers.min(), high=numbers.max()))
     transform = "signed_log" if _needs_log(numbers) else ""
     observed = (float(numbers.min()), float(numbers.max()))
     entry = Input(column.name, "numeric", transform=transform, observed=observed, remarks=tuple(remarks))
@@ -268,7 +323,7 @@ def with_range(column: Input) -> Input:
         return column
     step = 10.0 ** math.floor(math.log10(width))
     low, high = math.floor(column.observed[0] / step) * step, math.ceil(column.observed[1] / step) * step
-    remark = "the range is rounded from your rows: replace it with limits that are public knowledge"
+    remark = Message.of("the range is rounded from your rows: replace it with limits that are public knowledge")
     return replace(column, range=(f"{low:.15g}", f"{high:.15g}"), remarks=(remark, *column.remarks))
 
 
@@ -290,7 +345,11 @@ def _skew(numbers: np.ndarray[Any, Any]) -> float:
 
 def _missing_remarks(column: DraftColumn) -> tuple[str, ...]:
     total = column.values + column.missing
-    return (f"missing in your data: {column.missing:,} of {total:,} rows",) if column.missing else ()
+    return (
+        (Message.of("missing in your data: {count:,} of {total:,} rows", count=column.missing, total=total),)
+        if column.missing
+        else ()
+    )
 
 
 def markers_to_missing(column: Input, texts: Collection[str]) -> Input:
@@ -309,7 +368,7 @@ def markers_to_missing(column: Input, texts: Collection[str]) -> Input:
         tuple(value for value in values if value not in markers) for values in (column.categories, column.rare)
     )
     if not categories:
-        return Input(column.name, why_not=f"every value occurs in fewer than {RARE_ROWS} rows")
+        return Input(column.name, why_not=Message.of("every value occurs in fewer than {count} rows", count=RARE_ROWS))
     return replace(column, categories=categories, rare=rare, missing=markers)
 
 
@@ -333,5 +392,5 @@ def from_schema(column: SchemaColumn) -> Input:
 def within_column_limit(inputs: Sequence[Input], limit: int = COLUMNS_MAX) -> tuple[Input, ...]:
     """Exclude the columns beyond `limit`."""
     over = [column.name for column in inputs if column.is_taken][limit:]
-    too_many = f"a job can have at most {COLUMNS_MAX} columns"
+    too_many = Message.of("a job can have at most {limit} columns", limit=COLUMNS_MAX)
     return tuple(replace(column, why_not=too_many) if column.name in over else column for column in inputs)

@@ -18,7 +18,6 @@ import pyarrow.compute as pc
 from node.app.authoring.drafts.codes import Codes, code_notes, take_codes, with_codes, with_date_warnings
 from node.app.authoring.drafts.columns import (
     Input,
-    as_label,
     categorical,
     from_cells,
     from_schema,
@@ -31,19 +30,16 @@ from node.app.authoring.drafts.columns import (
 )
 from node.app.authoring.drafts.drafters import drafter_for
 from node.app.authoring.drafts.errors import JobDraftError
+from node.app.authoring.drafts.labels import label_from_cells, label_from_schema, time_label
 from node.app.authoring.drafts.leakage import without_leaks
 from node.app.authoring.drafts.privacy import disclosure_findings, unit_notes
 from node.app.authoring.drafts.series import Log, SeriesOptions, SeriesPlan, plan_series, read_log
 from node.app.authoring.drafts.settings import Problem
 from node.app.authoring.drafts.text import job_text
 from node.base.messages import Message, has_code
-from node.base.ml.ports import LearnerError
 from node.base.read_hints import zone_choice
-from node.base.text import unsafe_character
-from node.learning.data.parsing import select_rows, survival_labels
-from node.learning.data.survival import times_and_events
+from node.learning.data.parsing import select_rows
 from node.learning.data.table import joined
-from node.learning.spec.columns import Survival
 from node.learning.spec.families import TABULAR, Family, Feature
 from node.learning.spec.recipe import SURVIVAL_NOT_PRIVATE
 from node.ledger.contracts.schemas import SchemaColumn
@@ -63,7 +59,6 @@ from node.tables import (
     open_rows,
     parse_read_as,
     plain,
-    typed,
 )
 from node.tables.checkboxes import is_checkbox
 from node.tables.layout import is_number
@@ -82,10 +77,6 @@ TREES_SUGGESTION: Final = Message.finding(
     "histograms reveal more about your rows than this job's updates do; see docs/tabular.md#know-what-trees-reveal.",
 )
 _NO_SERIES: Final = SeriesOptions()
-_CHECKBOX_LABEL: Final = (
-    "cannot predict {name}: it looks like a checkbox, but an empty label or event means unknown. If it means no here, "
-    'fill in the empty cells with lepton data convert (type = "checkbox")'
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +117,7 @@ class JobDraft:
     def private_inputs(self) -> tuple[Input, ...]:
         """The inputs of a private job. A recipe rejects its unit as an input, so the draft offers no entry for it."""
         unit = self.persons.name if self.persons else None
-        reason = "it identifies persons, and is the privacy unit"
+        reason = Message.of("it identifies persons, and is the privacy unit")
         return tuple(Input(column.name, why_not=reason) if column.name == unit else column for column in self.inputs)
 
     def findings(self, *, is_private: bool = False) -> list[str]:
@@ -158,7 +149,7 @@ class JobDraft:
         label, plan = self.label, self.plan(is_private=epsilon is not None)
         if epsilon is not None:
             if self.event is not None:
-                raise JobDraftError(f"{SURVIVAL_NOT_PRIVATE}; draft it without --epsilon")
+                raise JobDraftError(Message.of("{reason}; draft it without --epsilon", reason=SURVIVAL_NOT_PRIVATE))
             label = with_range(label)
             plan = replace(plan, inputs=tuple(map(with_range, plan.inputs)))
         if epsilon is not None or plan.declared.time is not None:
@@ -190,7 +181,14 @@ def require_options(family: Family, *, event: str | None = None, epsilon: float 
     for feature, option, value in ((Feature.SURVIVAL, "--event", event), (Feature.PRIVACY, "--epsilon", epsilon)):
         if value is not None:
             advice = f"draft the job without --model {family.name} or without {option}"
-            family.require(feature, JobDraftError, advice=advice)
+            family.require(feature, partial(_unsupported, feature), advice=advice)
+
+
+def _unsupported(feature: Feature, text: str) -> JobDraftError:
+    """The code lets the dashboard name its own controls."""
+    if feature is Feature.SURVIVAL:
+        return JobDraftError(Message.error("draft-lacks-survival", "{reason}", reason=text))
+    return JobDraftError(Message.error("draft-lacks-privacy", "{reason}", reason=text))
 
 
 def draft_from_rows(
@@ -221,9 +219,9 @@ def draft_from_rows(
     batches = (Batch(numbers[:0], cells, (), 0) for cells in table.to_batches())
     seen = {column.name: column for column in draft_columns(replace(rows, batches=batches))}
     if event is None:
-        predicted = _label(seen[label], plain(table[label].combine_chunks()), codes[label])
+        predicted = label_from_cells(seen[label], plain(table[label].combine_chunks()), codes[label])
     else:
-        predicted = _time_label(label, event, table, numbers)
+        predicted = time_label(label, event, table, numbers)
         # A survival label has no `missing` list, so each member declares its own codes.
         read_as = (*read_as, *code_hints([f"{code.column}={code.value}" for code in target_codes]))
     features = {name: column for name, column in seen.items() if name not in (label, event)}
@@ -282,7 +280,14 @@ def _take_target_codes(table: Any, rows: Rows, choice: ReadAs, targets: Sequence
     for name in targets:
         table, codes[name] = take_codes(table, name, rows.types[name], choice, rows.nonresponses.get(name, {}))
         if not codes[name] and is_checkbox(name, plain(table[name].combine_chunks()), rows.markers.get(name, ())):
-            raise JobDraftError(_CHECKBOX_LABEL.format(name=name))
+            raise JobDraftError(
+                Message.of(
+                    "cannot predict {column}: it looks like a checkbox, but an empty label or event means "
+                    "unknown. If it means no here, fill in the empty cells with lepton data convert (type = "
+                    '"checkbox")',
+                    column=name,
+                )
+            )
     return table, codes
 
 
@@ -307,11 +312,18 @@ def _load(path: Path, rows: Rows, progress: Callable[[int], None]) -> tuple[Any,
     batches = []
     for batch in rows.batches:
         if batch.broken:
-            raise JobDraftError(f"{path.name}, row {batch.broken[0].row}: {batch.broken[0].reason}")
+            raise JobDraftError(
+                Message.of(
+                    "{file}, row {row}: {reason}",
+                    file=path.name,
+                    row=batch.broken[0].row,
+                    reason=batch.broken[0].reason,
+                )
+            )
         batches.append(batch)
         progress(batch.read_bytes)
     if not any(len(batch.cells) for batch in batches):
-        raise JobDraftError(f"{path.name} has no rows after the header")
+        raise JobDraftError(Message.of("{file} has no rows after the header", file=path.name))
     return joined(batches)
 
 
@@ -322,8 +334,10 @@ def _labelled(
     kept = np.logical_and.reduce([np.asarray(plain(table[name].combine_chunks()).is_valid()) for name in targets])
     subject = " or ".join(targets)
     if not kept.any():
-        cause = f"; {describe_codes(codes)}" if codes else ""
-        raise JobDraftError(f"cannot use {subject} as the label: all values are missing{cause}")
+        cause = "; " + describe_codes(codes) if codes else ""
+        raise JobDraftError(
+            Message.of("cannot use {column} as the label: all values are missing{cause}", column=subject, cause=cause)
+        )
     template = "training will exclude {count:,} of {total:,} rows, in which {label} is missing"
     note = Message.finding("draft-unlabelled", template, count=len(kept) - kept.sum(), total=len(kept), label=subject)
     return *select_rows(table, numbers, kept), [] if kept.all() else [note]
@@ -348,11 +362,15 @@ def _inputs(
         )
         if codes[name] and not column.values:
             listed = ", ".join(str(code.value) for code in codes[name])
-            entry = replace(entry, why_not=f"it has nothing but suspected missing-value codes ({listed})")
+            entry = replace(
+                entry, why_not=Message.of("it has nothing but suspected missing-value codes ({codes})", codes=listed)
+            )
         if entry.kind == "boolean" and codes[name]:
             entry = categorical(column, dict(sorted((column.counts or {}).items())))
         if persons is not None and name == persons.name and entry.is_taken:
-            evidence = f"by its name; {persons.persons:,} values in {persons.rows:,} rows"
+            evidence = Message.of(
+                "by its name; {count:,} values in {rows:,} rows", count=persons.persons, rows=persons.rows
+            )
             entry = Input(name, why_not=identifier_reason(name, evidence, repeats=True))
         inputs.append(entry)
     return inputs
@@ -374,7 +392,7 @@ def draft_from_schema(
     event = _event_named(schema, event, label, names)
     series = series.resolved(partial(_column_named, schema, names=names), label, event)
     log = Log(series, why_no_cadence="a schema has no time step. Draft the job from a table")
-    targets = {column.name: _label_of_schema(column) for column in columns if column.name in (label, event)}
+    targets = {column.name: label_from_schema(column) for column in columns if column.name in (label, event)}
     if event is not None and targets[label].kind != "numeric":
         raise JobDraftError(f"cannot use {label} as the time: it is not numeric in the schema")
     if event is not None and targets[event].kind == "categorical":
@@ -412,60 +430,24 @@ def _column_named(where: str, label: str, names: Sequence[str]) -> str:
     if matching := match_names([label], names):
         return next(iter(matching))
     closest = get_close_matches(label, names, n=1, cutoff=0)
-    raise JobDraftError(f"{where} has no column {label!r}; the closest one is {closest[0]!r}")
+    raise JobDraftError(
+        Message.of(
+            "{file} has no column {column}; the closest one is {closest}",
+            file=where,
+            column=repr(label),
+            closest=repr(closest[0]),
+        )
+    )
 
 
 def _event_named(where: str, event: str | None, label: str, names: Sequence[str]) -> str | None:
     if event is not None and (event := _column_named(where, event, names)) == label:
-        raise JobDraftError(f"the label and the event are both {label}; the label must be the column with the time")
-    return event
-
-
-def _time_label(label: str, event: str, table: Any, rows: np.ndarray[Any, Any]) -> Input:
-    """The entry for a survival job's time, validated as training will validate it. Raises `JobDraftError`."""
-    try:
-        labels = survival_labels(Survival.model_construct(kind="survival", name=label, event=event), table, rows)
-    except LearnerError as error:
-        raise JobDraftError(str(error)) from error
-    events = times_and_events(labels)[1]
-    return Input(label, "numeric", remarks=(f"events in your data: {events.sum():,} of {len(events):,} rows",))
-
-
-def _label(column: DraftColumn, cells: Any, codes: Codes) -> Input:
-    """The entry for the label column. Raises `JobDraftError` if the column cannot be a label."""
-    entry = as_label(column, cells)
-    if entry.kind == "date":
-        entry = replace(entry, why_not="it is a date; convert it to a number, such as a duration in days")
-    if entry.kind == "boolean" and column.type != "integer":
-        # Treat yes/no as classes: only 0/1 makes clear which class is the positive one.
-        entry = categorical(column, dict(sorted((column.counts or {}).items())))
-    if not entry.is_taken or pc.count_distinct(cells).as_py() == 1 or len(entry.category_rows) == 1:
-        reason = entry.why_not or "all rows have the same value"
         raise JobDraftError(
-            f"cannot use {column.name} as the label: {reason}. Choose a 0/1, categorical or numeric column"
+            Message.of(
+                "the label and the event are both {column}; the label must be the column with the time", column=label
+            )
         )
-    if entry.kind == "boolean" and codes:
-        # A plain 0/1 label has no `missing` list.
-        entry = replace(
-            categorical(column, {name: column.rows_of(name) for name in "01"}), categories=("0", "1"), rare=()
-        )
-    if entry.kind == "boolean":
-        ones = pc.sum(typed("integer", cells)[0]).as_py()
-        return replace(entry, remarks=(f"positive in your data: {ones:,} of {column.values:,} rows",))
-    for text in (column.name, *entry.categories, *entry.rare):
-        if character := unsafe_character(text):
-            raise JobDraftError(f"the label {column.name!r} contains the control character {character}; remove it")
-    # No log transform: the model would predict the mean of the logarithm, which is far below the label's mean.
-    return with_codes(replace(entry, transform=""), codes)
-
-
-def _label_of_schema(column: SchemaColumn) -> Input:
-    entry = from_schema(column)
-    if not entry.is_taken or entry.kind == "date":
-        reason = f"its type in the schema is {column.type}, without categories"
-        raise JobDraftError(f"cannot use {column.name} as the label: {reason}. Choose another column")
-    is_binary = set(column.categories) == {"0", "1"} or entry.range == ("0", "1")
-    return Input(column.name, "boolean") if is_binary else entry
+    return event
 
 
 def _texts(cells: Any, markers: Collection[str]) -> set[str]:

@@ -92,8 +92,10 @@ def _marked(column: Input, leak: _Leak | None, *, is_excluded: bool) -> Input:
     if leak is None:
         return column
     if is_excluded:
-        return replace(column, why_not=f"target leakage: {leak.reason}")
-    return replace(column, remarks=(*column.remarks, f"{LEAKAGE}: {leak.reason}"))
+        return replace(column, why_not=Message.of("target leakage: {reason}", reason=leak.reason))
+    return replace(
+        column, remarks=(*column.remarks, Message.of("possible target leakage: {reason}", reason=leak.reason))
+    )
 
 
 def values_of(column: Input, table: Any) -> _Array:
@@ -117,7 +119,7 @@ def _worst_leak(column: Input, table: Any, outcomes: Sequence[tuple[Input, _Arra
 
 
 def _leak(column: Input, values: _Array, target: Input, outcome: _Array) -> _Leak | None:
-    determines = f"it almost determines {target.name}"
+    determines = Message.of("it almost determines {label}", label=target.name)
     if target.kind == "numeric":
         correlation = rank_correlation(values, outcome) if column.kind == "numeric" else 0.0
         if correlation < ASSOCIATION_MIN:
@@ -133,11 +135,13 @@ def _leak(column: Input, values: _Array, target: Input, outcome: _Array) -> _Lea
     if column.kind != "numeric":
         return None
     if _defines_by_threshold(values, outcome):
-        return _Leak(f"a threshold of it determines {target.name}", is_certain=True)
+        return _Leak(Message.of("a threshold of it determines {label}", label=target.name), is_certain=True)
     if (auc := _follow_up_auc(column.name, values, outcome)) is not None:
         # A customer's months of tenure look alike, but predict less, and are known in advance.
         is_certain = auc >= UNNAMED_AUC_MIN or _FOLLOW_UP.search(column.name) is not None
-        reason = f"it looks like a follow-up time, and alone predicts {target.name} with AUC {auc:.2f}"
+        reason = Message.of(
+            "it looks like a follow-up time, and alone predicts {label} with AUC {auc:.2f}", label=target.name, auc=auc
+        )
         return _Leak(reason, is_certain)
     if _error_reduction(_best_split(values, outcome), outcome) >= ASSOCIATION_MIN:
         return _Leak(determines, is_certain=False)

@@ -56,5 +56,9 @@ def unit_notes(persons: PersonColumn | None, suspect: Callable[[], PersonColumn 
         reason=reason,
     )
     if persons.missing:
-        note += f" {persons.name} is empty in {counted(persons.missing, 'row')}. Fill in or remove those rows."
+        note += " " + Message.of(
+            "{column} is empty in {rows}. Fill in or remove those rows.",
+            column=persons.name,
+            rows=counted(persons.missing, "row"),
+        )
     return [note]

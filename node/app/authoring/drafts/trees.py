@@ -7,6 +7,7 @@ from typing import Final
 from node.app.authoring.drafts import templates
 from node.app.authoring.drafts.columns import Input
 from node.app.authoring.drafts.settings import Settings
+from node.base.messages import Message
 from node.base.toml_text import one_line, to_toml
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.trees import Trees
@@ -59,5 +60,5 @@ def _most_common(column: Input, limit: int) -> Input:
         column,
         categories=tuple(name for name in column.categories if name in kept),
         rare=(),
-        remarks=(f"less common categories that are not listed: {unlisted:,}", *column.remarks),
+        remarks=(Message.of("less common categories that are not listed: {count:,}", count=unlisted), *column.remarks),
     )

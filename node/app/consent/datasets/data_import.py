@@ -168,9 +168,11 @@ def _copy_to_folder(local: Path, fingerprint: str, say: Callable[[str], None], r
     copy.parent.mkdir(mode=0o700, exist_ok=True)
     with local.open("rb") as source, atomic_write(copy) as draft:
         shutil.copyfileobj(source, draft, 1 << 20)
-    note = (
-        f"Copied {local} to {copy}, unencrypted, because the daemon only reads its own folder, and the vault cannot "
-        "hold this file. Keep the copy while it is in use."
+    note = Message.of(
+        "Copied {file} to {copy}, unencrypted, because the daemon only reads its own folder, and the "
+        "vault cannot hold this file. Keep the copy while it is in use.",
+        file=local,
+        copy=copy,
     )
     with _undone_if_stopped(copy.unlink, partial(say, note)):
         yield Readable(name)

@@ -26,7 +26,7 @@ LABEL_FEATURES_MAX: Final = 28
 """The places among a model's inputs that a forecast keeps for the label's history."""
 CYCLES_S: Final = {"hour": DAY_S, "weekday": 7 * DAY_S, "month": 12 * MONTH_S}
 """After how long each part of a date repeats."""
-_IS_GROUP: Final = "it identifies the groups, and the model must work for new ones"
+_IS_GROUP: Final = Message.of("it identifies the groups, and the model must work for new ones")
 _PRIVATE_WITHOUT_RULE: Final = (
     "a private draft cannot choose a naive rule from the rows, so the model predicts the label itself. It is usually "
     "more accurate if it corrects one: draft again with options such as --naive seasonal=7d --smallest-unit 1"
