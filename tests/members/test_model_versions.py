@@ -152,7 +152,8 @@ async def test_unallowed_code_runs_only_from_a_named_file_on_a_named_file(tmp_pa
             with pytest.raises(ProgramRefused, match="not allowed at this member"):
                 await refused()
         on_file = await models.evaluate(file, rows)
-        await client.programs.allow(file)
+        # A command passes the path as text, and a model file may have any suffix.
+        await client.programs.allow(str(file.copy(tmp_path / "model.bin")))
         allowed = await models.evaluate(job, rows)
 
     assert on_file.metrics == allowed.metrics

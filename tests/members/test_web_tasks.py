@@ -7,10 +7,13 @@ import re
 import pytest
 
 from node.api import InvalidArgument
+from node.api.compute.details import with_details
 from node.api.programs import Programs
 from node.app.tasks.submissions import Submissions
+from node.app.text.task_text import task_progress, task_states
 from node.base.sandbox import sandbox
 from node.core.tasks import refusals
+from node.engine.tasks import TaskStore
 from node.learning.spec.models import Program
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import view
@@ -20,7 +23,7 @@ from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in
 from tests.tools.sharing import use_held_keys
 
-pytestmark = pytest.mark.tier("release")
+pytestmark = pytest.mark.tier("ci")
 
 WAIT_S = 90
 CHINESE = {"Accept-Language": "zh"}
@@ -137,6 +140,7 @@ async def test_nothing_is_offered_or_allowed_without_a_sandbox(task_file, monkey
             await member.programs.allow_task(task, program.digest)
 
 
+@pytest.mark.tier("release")
 @pytest.mark.skipif(sandbox.why_not() is not None, reason="needs a sandbox")
 async def test_admin_reads_and_retries_a_task_that_a_command_started(task_file):
     async with (
@@ -172,6 +176,21 @@ async def test_admin_reads_and_retries_a_task_that_a_command_started(task_file):
         assert "</progress> 3 / 3" in (await admin.open(f"/tasks/{retry['id']}"))[2]
         assert (await admin.open("/resources"))[2].count("</progress> 3 / 3") == 2
         assert (await command(cluster, "task", "list")).count("3 of 3") == 2
+
+
+def test_stopped_task_counts_the_items_of_its_result(tmp_path):
+    store, id_ = TaskStore(tmp_path), bytes(32)
+    on_ledger = {"id": id_.hex(), "state": "stopped", "why": "", "items": 40, "accepted": 21}
+    on_ledger |= {"runners": {"m2": 21}, "left_out": {}}
+    at_lender = with_details(store, on_ledger)
+    failures = [{"item": 0, "runner": "m2", "why": "no feed"}]
+    result = {"state": "stopped", "why": "", "items": {"all": 40, "done": 25}, "runners": {"m2": 26}}
+    store.keep_end(id_, {**result, "failures": failures, "combining_failed": None})
+
+    at_owner = with_details(store, on_ledger)
+
+    assert task_progress(at_owner) == {"finished": 26, "total": 40, "runners": {"m2": 26}}
+    assert task_states(at_owner) == task_states(at_lender) == ["stopped"]
 
 
 async def submitted(browser, action, fields):

@@ -188,7 +188,9 @@ class LevelReader:
     def add(self, stored: Any, rows: NDArray[np.int64], start: int) -> None:
         cells = plain(stored)
         if not pa.types.is_string(cells.type) and as_text(cells).null_count != cells.null_count:
-            raise AnalyticsError(f"{self.name} has the type {cells.type}: convert it to text")
+            raise AnalyticsError(
+                Message.of("{column} has the type {type}: convert it to text", column=self.name, type=cells.type)
+            )
         if self.column.checkbox:
             cells = self._with_ticks_as_levels(cells)
         for offset in range(0, len(cells) if cells.null_count < len(cells) else 0, _CHUNK_ROWS):

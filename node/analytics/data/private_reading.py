@@ -209,7 +209,9 @@ def read_private(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     Raises `TableError` and `AnalyticsError` for the file's structure, but not for a value.
     """
     if plan.unit in choices.omit:
-        raise AnalyticsError(f"{plan.unit} identifies the persons whom the study protects, so it cannot be omitted")
+        raise AnalyticsError(
+            Message.of("{unit} identifies the persons whom the study protects, so it cannot be omitted", unit=plan.unit)
+        )
     rows = open_columns(source, plan, choices, replace(read_as, is_cellwise=True, is_legacy=False))
     stored = [name for name, column in plan.columns.items() if not column.expression]
     if absent := [
@@ -248,7 +250,7 @@ def _read(source: TableSource, plan: Plan, rows: Rows, readers: dict[str, _Reade
     start = 0
     for batch in rows.batches:
         if (end := start + len(batch.rows)) > rows.count:
-            raise AnalyticsError(f"{source.name} changed while it was read: try again")
+            raise AnalyticsError(Message.of("{file} changed while it was read: try again", file=source.name))
         for name, reader in readers.items():
             (numbers if name in numbers else codes)[name][start:end] = reader.convert(batch.cells.column(name))
         start = end

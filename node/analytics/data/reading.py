@@ -157,7 +157,9 @@ def open_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     for name in (*choices.missing, *choices.real, *choices.omit, *choices.drop_incomplete, *choices.drop_undeclared):
         plan.column(name)
     if names := [name for name in (*choices.missing, *choices.real) if plan.columns[name].expression]:
-        raise AnalyticsError(f"{names[0]} is derived, so it has no missing codes: name those of its inputs")
+        raise AnalyticsError(
+            Message.of("{column} is derived, so it has no missing codes: name those of its inputs", column=names[0])
+        )
     stored = {name: column for name, column in plan.columns.items() if not column.expression}
     wanted = [name for name in stored if name not in choices.omit]
     texts = {
@@ -217,7 +219,7 @@ def read_columns(
                 readers[name].add(batch.cells.column(name), batch.rows, start)
         start += len(batch.rows)
     if start > rows.count:
-        raise AnalyticsError(f"{source.name} changed while it was read: try again")
+        raise AnalyticsError(Message.of("{file} changed while it was read: try again", file=source.name))
     # The first pass also counts lines of blanks.
     for reader in readers.values():
         reader.finish(start)

@@ -142,13 +142,21 @@ def _check_site(
         return Site(plan, frame, choices, numbering, 0, missing, {}, (), (_too_small_note(plan.k),))
     if kept.bit_count() < (least := plan.k if plan.disclosure == "guarded" else 1):
         raise AnalyticsError(
-            f"the study would have {rows_text(kept.bit_count())} of this site, and needs at least {least}: "
-            "use more data, or drop fewer rows"
+            Message.of(
+                "the study would have {rows} of this site, and needs at least {least}: use more data, or drop fewer "
+                "rows",
+                rows=rows_text(kept.bit_count()),
+                least=least,
+            )
         )
     missing = {name: numbering.from_mask(~frame.present(name)) & kept for name in plan.columns}
     notes = [*table.notes, *_column_notes(table, missing, choices.omit)]
     if dropped := frame.rows - kept.bit_count():
-        notes.append(f"dropped {rows_text(dropped)} from the whole study; results warn that some site dropped rows")
+        notes.append(
+            Message.of(
+                "dropped {rows} from the whole study; results warn that some site dropped rows", rows=rows_text(dropped)
+            )
+        )
     incomplete = tuple(name for name, rows in missing.items() if rows)
     problems = tuple(describe_suspected(table.suspected))
     site = Site(plan, frame, choices, numbering, kept, missing, {}, incomplete, tuple(notes), problems)
@@ -252,12 +260,15 @@ def _losses(
 def _veto(declared: RowSet, kept: RowSet, k: int) -> tuple[Rule, str]:
     """Why a cohort cannot be used whole. The reason is for the owner only: it has a count below k."""
     if is_small(declared, k):
-        return Rule.COHORT_SIZE, f"it has only {rows_text(declared.bit_count())}"
+        return Rule.COHORT_SIZE, Message.of("it has only {rows}", rows=rows_text(declared.bit_count()))
     if is_small(kept ^ declared, k):
-        return Rule.COHORT_SIZE, f"it excludes only {rows_text((kept ^ declared).bit_count())}"
+        return Rule.COHORT_SIZE, Message.of("it excludes only {rows}", rows=rows_text((kept ^ declared).bit_count()))
     return (
         Rule.COHORT_DIFFERENCE,
-        f"it differs by fewer than {k} rows from a column's complete cases, or a cohort that an earlier query used",
+        Message.of(
+            "it differs by fewer than {k} rows from a column's complete cases, or a cohort that an earlier query used",
+            k=k,
+        ),
     )
 
 

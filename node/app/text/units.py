@@ -31,19 +31,19 @@ class AmountError(ExplainedError):
 
 def duration_ms(text: str) -> int:
     """Parse a duration such as `90 s`, `30 min`, `2 h` or `1.5 d` into milliseconds. Raises `AmountError`."""
-    return _parse(text, _TIMES_MS, "a duration", "30 min")
+    return _parse(text, _TIMES_MS, Message.of("a duration"), "30 min")
 
 
 def size_mb(text: str) -> int:
     """Parse a size such as `500 MB`, `16 GB` or `2 TB` into megabytes. Raises `AmountError`."""
-    return _parse(text, _SIZES_MB, "a size", "16 GB")
+    return _parse(text, _SIZES_MB, Message.of("a size"), "16 GB")
 
 
 def rate_mbit_s(text: str) -> int:
     """Parse a bandwidth such as `100 Mbit/s` or `10 MB/s` into megabits per second. Raises `AmountError`."""
     if text.strip().endswith(("b/s", "Bps")):
-        raise AmountError(f"{text!r} could mean bits or bytes: use Mbit/s or MB/s")
-    return _parse(text, _RATES_MBIT_S, "a bandwidth", "100 Mbit/s")
+        raise AmountError(Message.of("{text!r} could mean bits or bytes: use Mbit/s or MB/s", text=text))
+    return _parse(text, _RATES_MBIT_S, Message.of("a bandwidth"), "100 Mbit/s")
 
 
 def format_duration(time_ms: int) -> str:
@@ -74,7 +74,15 @@ def _parse(text: str, units: dict[str, int], what: str, example: str) -> int:
     parsed = _AMOUNT.fullmatch(text.strip())
     unit = None if parsed is None else _UNITS.get(parsed[2].lower())
     if parsed is None or unit not in units:
-        raise AmountError(f"{text!r} is not {what}: use a number and a unit ({', '.join(units)}), such as {example!r}")
+        raise AmountError(
+            Message.of(
+                "{text!r} is not {what}: use a number and a unit ({units}), such as {example!r}",
+                text=text,
+                what=what,
+                units=", ".join(units),
+                example=example,
+            )
+        )
     return round(float(parsed[1]) * units[unit])
 
 

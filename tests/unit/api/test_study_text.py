@@ -36,6 +36,7 @@ def test_a_long_list_of_owners_begins_with_those_that_are_late_or_offline():
     study = dict.fromkeys(("id", "purpose", "reason", "proposer"), "") | {
         **{"state": "proposed", "plan": None, "amends": None, "analysts": [], "kinds": []},
         **{"used": 0, "quota": 1, "expires_ms": 0, "owners": owners, "allow_without": owners},
+        **{"blocked": [], "paused": False, "omitted": []},
         "awaited": ["site-40"],
         "sites": {org: {"rows": 10} for org in owners if org != "site-40"},
     }

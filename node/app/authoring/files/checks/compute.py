@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from node.app.authoring.files.checks.values import count_problems, duration_problems, repetition_problems, text_problems
+from node.base.messages import Message
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.resources.types import (
     AMOUNT_MAX,
@@ -50,7 +51,7 @@ def lease_problems(application: Apply) -> Iterator[str]:
 
 def length_problems(length_ms: int) -> Iterator[str]:
     """Why the duration of a new or renewed lease would be rejected."""
-    return duration_problems("the lease", length_ms, LENGTH_MS_MAX)
+    return duration_problems(Message.of("the lease"), length_ms, LENGTH_MS_MAX)
 
 
 def task_problems(terms: Propose) -> Iterator[str]:

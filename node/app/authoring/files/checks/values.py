@@ -63,6 +63,6 @@ def repetition_problems(what: str, entries: Iterable[str]) -> Iterator[str]:
 def duration_problems(what: str, time_ms: int, time_ms_max: int) -> Iterator[str]:
     """Why a duration is not positive or is too long."""
     if time_ms <= 0:
-        yield f"{what} must be longer than 0 s"
+        yield Message.of("{what} must be longer than 0 s", what=what)
     elif time_ms > time_ms_max:
-        yield f"{what} is longer than the limit of {time_ms_max // DAY_MS} days"
+        yield Message.of("{what} is longer than the limit of {days} days", what=what, days=time_ms_max // DAY_MS)
