@@ -6,9 +6,9 @@ import re
 import pytest
 
 from node.api.compute.lease_reasons import LEASE_REFUSALS
-from node.app.text.study_text import STUDY_ENDINGS, ending
 from node.engine.tasks.reasons import PROGRAM_NOT_ALLOWED, TASK_ENDINGS, TASK_REFUSALS
 from node.web.i18n import Translations, catalogue
+from node.web.study_endings import STUDY_ENDINGS, ending
 from tests.tools.message_templates import SOURCE
 
 pytestmark = pytest.mark.tier("ci")
