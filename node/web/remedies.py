@@ -110,6 +110,7 @@ PLACES: Final = {
     "data revoke": Place("requests.revoke", "Revoke a grant", "/data", "/requests/{id}"),
     "data unauthorize": Place("sharing.unauthorize", "Revoke an authorization", "/data"),
     "job continue": Place("jobs.continue_from", "Continue a job", "/jobs", "/jobs/{id}"),
+    "job approve": Place("jobs.approve", "Approve a job", "/jobs", "/jobs/{id}"),
     "job leave": Place("jobs.leave", "Leave a job", "/jobs", "/jobs/{id}"),
     "job stop": Place("jobs.stop", "Stop a job", "/jobs", "/jobs/{id}"),
     "job withdraw": Place("jobs.withdraw", "Withdraw a job", "/jobs", "/jobs/{id}"),
@@ -121,6 +122,7 @@ PLACES: Final = {
     "permit confirm": Place("permits.confirm", "Confirm a permit", "/permits", "/permits?id={id}"),
     "permit stop": Place("permits.stop", "Stop a permit", "/permits", "/permits?id={id}"),
     "resource lease": Place("resources.lease", "Lease resources", "/resources"),
+    "resource offer": Place("resources.offer_machine", "Offer a machine", "/resources"),
     "stats approve": Place("stats.approve", "Approve a query", "/studies", "/queries/{id}"),
     "stats cancel": Place("stats.cancel", "Cancel the query", "/studies", "/queries/{id}"),
     "study allow-without-me": Place(

@@ -14,7 +14,10 @@ from node.api.reviews import summary
 from node.api.study import text as study_text
 from node.app.authoring.drafts.privacy import unit_warning
 from node.app.jobs import evaluation_text, protections, terms
+from node.app.text.words import word
+from node.base.findings import scripts
 from node.base.findings.catalog import DECLARATIONS
+from node.base.findings.declaration import Outcome
 from node.base.messages import Message, recognize, without_label
 from node.engine.training.activities import ACTIVITIES
 from node.ledger.messages.endings import JOB_DEPARTURES, JOB_ENDINGS, UNEXPLAINED_LEAVE
@@ -172,6 +175,13 @@ def test_a_quoted_finding_is_translated_but_stops_nothing():
 
     assert "文本可能被误读" in Translations("zh").message(quoted)
     assert Message(quoted).findings == ()
+
+
+def test_the_cause_of_a_held_job_is_translated():
+    stopping = [one.code for one in scripts.DECLARED if one.outcome is Outcome.STOPS]
+    held = [Message.finding(code, "{summary}", summary=word(DECLARATIONS[code].summary)) for code in stopping]
+
+    assert [one for one in held if Translations("zh").message(without_label(one)).isascii()] == []
 
 
 def test_one_of_a_codes_templates_is_found_whatever_quotes_its_values_need():

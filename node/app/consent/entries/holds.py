@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from node.app.consent.entries.acceptances import accepted_for
+from node.app.text.words import word
 from node.base.findings.acceptance import unaccepted
 from node.base.findings.catalog import DECLARATIONS
 from node.base.messages import Message, without_label
@@ -45,7 +46,7 @@ def holding_findings(journal: Journal, job: Digest) -> list[Message]:
     codes = [slot.code for slot in slots if slot is not None and slot.code in DECLARATIONS]
     if not codes:
         return []
-    notes = [Message.finding(code, "{summary}", summary=DECLARATIONS[code].summary) for code in codes]
+    notes = [Message.finding(code, "{summary}", summary=word(DECLARATIONS[code].summary)) for code in codes]
     return unaccepted(notes, accepted_for(journal, Name.of(Kind.JOB, job)))
 
 
@@ -58,7 +59,7 @@ def why_held(journal: Journal, job: Digest) -> str | None:
         HELD_CODE,
         "its updates are held back. {causes} For details, run `{lepton job logs} {id}`. Either leave the job, or go on "
         "regardless with: {lepton permit accept} {id} {options}",
-        causes=" ".join(map(without_label, findings)),
+        causes=Message(" ").join(map(without_label, findings)),
         id=job.hex()[:16],
         options=" ".join(f"--accept {finding.code}" for finding in findings),
     )
