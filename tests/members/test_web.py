@@ -226,7 +226,7 @@ async def test_what_cannot_be_done_is_said():
         missing, _, words = await browser.open("/do/jobs.stop", {"job": "00" * 32})
 
         assert (unknown, missing) == (422, 422)
-        assert "No such job" in words
+        assert "There is no job" in words
 
 
 @pytest.mark.tier("release")

@@ -126,14 +126,14 @@
   }
 
   // Store a form's entries, and return its record. `uploads` has the tokens of its files, by the key of their field.
-  function keep(form, { uploads, isSearched = false } = {}) {
+  function keep(form, { uploads, hasOwnPage = false } = {}) {
     const key = keyOf(form);
     const { [key]: before, ...others } = load();
     const record = {
       ...snapshot(form, { withPrivate: false }),
       id: before?.id ?? randomId(),
       uploads: { ...before?.uploads, ...uploads },
-      isSearched,
+      hasOwnPage,
     };
     store({ ...others, [key]: record });
     return record;
@@ -141,10 +141,10 @@
 
   function forgetFinished() {
     const received = document.cookie.match(/(?:^|; )lepton-received=([\d-]+)/)?.[1];
-    // A search has its own address. Except after Back, its words would seem to describe this page's results.
+    // A search or a check leads to its own page. Except after Back, its entries would seem to describe this one.
     const isBack = performance.getEntriesByType("navigation")[0]?.type === "back_forward";
     const shown = forms();
-    const isFinished = ([key, record]) => record.id === received || (record.isSearched && shown.has(key) && !isBack);
+    const isFinished = ([key, record]) => record.id === received || (record.hasOwnPage && shown.has(key) && !isBack);
     store(Object.fromEntries(Object.entries(load()).filter((entry) => !isFinished(entry))));
   }
 
@@ -296,9 +296,9 @@
       store({});
       return;
     }
-    const isSearched = form.getAttribute("method") !== "post";
-    keep(form, { uploads: sending, isSearched });
-    if (isSearched) return;
+    const action = new URL(event.submitter?.getAttribute("formaction") ?? form.getAttribute("action") ?? "", location);
+    keep(form, { uploads: sending, hasOwnPage: !action.pathname.startsWith(`${ROOT.pathname}do/`) });
+    if (form.getAttribute("method") !== "post") return;
     form.querySelectorAll(".upload-status").forEach((status) => status.remove());
     const files = [...fieldsOf(form)].filter(([, field]) => field.files?.length);
     if (isUploading || (files.length && !sending)) {

@@ -1,4 +1,4 @@
-// Localizes times, and warns when live updates stop.
+// Localizes times, labels tables for phones, and warns when live updates stop.
 "use strict";
 
 const QUIET_ATTEMPTS_MAX = 4; // To reconnect. They take about 8 seconds.
@@ -23,7 +23,18 @@ function showTimes() {
   }
 }
 
+// On a phone, the style sheet shows each row of a wide list as a card, so that its state and its buttons are in view.
+function labelCells() {
+  for (const table of document.querySelectorAll(".scroll > table:has(thead):not(.models, .rounds, .selection *, .lepton-report *)")) {
+    const headings = [...table.tHead.rows[0].cells].map((cell) => cell.textContent.trim());
+    const hasControls = table.querySelector("tbody :is(.state, form)");
+    if (headings.length < (hasControls ? 4 : 6)) continue;
+    for (const cell of table.querySelectorAll(":scope > tbody > tr > *")) cell.dataset.label = headings[cell.cellIndex] ?? "";
+  }
+}
+
 function show() {
+  labelCells();
   showTimes();
   showCharts();
 }

@@ -3,6 +3,7 @@
 import pytest
 
 from node.testing.cluster import Cluster
+from tests.members.test_opt_out_elsewhere import share_held_keys
 from tests.members.test_web import dashboard
 from tests.tools.sharing import add_rows
 
@@ -31,8 +32,9 @@ async def update(page, html):
 
 
 @pytest.mark.timeout(300)
-async def test_entries_and_an_upload_survive_until_the_action_is_done(open_link):
-    async with Cluster(members=2, network="memory") as cluster, dashboard(cluster) as (_, login, _):
+async def test_entries_and_an_upload_survive_until_the_action_is_done(open_link, monkeypatch):
+    async with Cluster(members=2, network="memory") as cluster, dashboard(cluster) as (member, login, _):
+        share_held_keys(monkeypatch, member)
         visitor = await open_link("m1", login.link())
         page = visitor.page
         await page.goto(f"{visitor.address}/data")
