@@ -56,7 +56,7 @@ async def first_step(member: Member, request: Request) -> PageData:
 async def label_step(member: Member, request: Request) -> PageData:
     """The page `/jobs/new/TOKEN/label`."""
     draft = _own_draft(request, request.path_params["token"])
-    return PageData("new_job_label.html", "New job", await _form(member, draft), is_live=False)
+    return PageData("new_job_label.html", "New job", await _form(request, member, draft), is_live=False)
 
 
 async def review_step(member: Member, request: Request) -> PageData:
@@ -64,7 +64,7 @@ async def review_step(member: Member, request: Request) -> PageData:
     draft = _own_draft(request, request.path_params["token"])
     if not draft.drafted:
         return await label_step(member, request)
-    facts = await _form(member, draft)
+    facts = await _form(request, member, draft)
     numeric = [column for column in draft.drafted["inputs"] if column["kind"] == "numeric"]
     codes = [(column["name"], str(code)) for column in numeric for code in column["missing"]]
     facts["remedies"] += [Control("real", f"{name}={code}", name, code) for name, code in codes]
@@ -81,6 +81,8 @@ async def submit(
     request: Request, member: Member, draft: str = "", upload: Path | None = None, stored: str = "", **form: Any
 ) -> Response:
     """Begin a draft or change one, and go to its page."""
+    if draft and upload is not None:
+        return _resume(request, _own_draft(request, draft), upload)
     if draft:
         before = _own_draft(request, draft)
     else:
@@ -118,6 +120,25 @@ async def propose(request: Request, member: Member, draft: str, **form: Any) -> 
 def _own_draft(request: Request, token: str) -> Draft:
     draft: Draft = request.app.state.drafts.get(request.state.user, token)
     return draft
+
+
+def _resume(request: Request, draft: Draft, upload: Path) -> Response:
+    """Give a draft its file again, and keep everything else. A draft is kept longer than its upload."""
+    if not draft.upload:
+        raise InvalidArgument("Either upload a file, or choose from the stored data.")
+    request.app.state.uploads.remove([draft.upload])
+    token = request.app.state.uploads.token_of(upload)
+    request.app.state.drafts.keep(replace(draft, source=upload.name, upload=token, error=""))
+    return RedirectResponse(draft.address, 303)
+
+
+def _needs_upload(request: Request, draft: Draft) -> bool:
+    if draft.error and draft.upload:
+        try:
+            request.app.state.uploads.path(draft.upload)
+        except InvalidArgument:
+            return True
+    return False
 
 
 async def _begin(request: Request, member: Member, upload: Path | None, stored: str, form: Mapping[str, Any]) -> Draft:
@@ -197,9 +218,15 @@ async def _voters(member: Member) -> list[str]:
     return [entry["org"] for entry in (await member.network.members())["members"] if entry["votes"]]
 
 
-async def _form(member: Member, draft: Draft) -> dict[str, Any]:
+async def _form(request: Request, member: Member, draft: Draft) -> dict[str, Any]:
     remedies = controls_for(draft.error, "jobs.new")
-    return {"draft": draft, "voters": await _voters(member), "remedies": remedies, "header_finding": HEADER_FINDING}
+    return {
+        "draft": draft,
+        "voters": await _voters(member),
+        "remedies": remedies,
+        "header_finding": HEADER_FINDING,
+        "needs_upload": _needs_upload(request, draft),
+    }
 
 
 async def _review(request: Request, member: Member, draft: Draft) -> dict[str, Any]:

@@ -10,6 +10,7 @@ import openpyxl
 import pytest
 
 from node.api import Member
+from node.web import uploads
 from node.web.i18n import COOKIE
 from tests.members.test_web import approve_job
 from tests.members.test_web_modelling import (
@@ -17,6 +18,7 @@ from tests.members.test_web_modelling import (
     STORED,
     download_link,
     job_file,
+    job_text,
     member_with_rows,
     submit,
     trained,
@@ -167,3 +169,19 @@ async def test_a_draft_offers_the_other_sheet_and_is_chinese_without_options(tmp
     assert ("梯度提升树通常更准确" in chinese, "可能是标识符" in chinese) == (True, True)
     assert "--" not in words(review)
     assert offered_hints(review) == ["excel-date=admitted_date"]
+
+
+@RELEASE
+async def test_a_draft_outlasts_its_upload(tmp_path, monkeypatch):
+    monkeypatch.setattr(uploads, "PENDING_MAX", 1)
+    async with member_with_rows(tmp_path) as (_, _, _, ann):
+        form, _ = await submit(ann, {"upload@": await upload(ann, "own.csv", STORED)})
+        again = await upload(ann, "own.csv", STORED)
+
+        _, expired = await submit(ann, form | {"label": "ill", "name": "Kept"})
+        _, resumed = await submit(ann, {"draft": form["draft"], "upload@": again})
+        _, review = await submit(ann, form | {"label": "ill", "name": "Kept"})
+
+    assert ["Upload the file again" in page for page in (expired, resumed)] == [True, False]
+    assert 'name="name" value="Kept"' in resumed
+    assert 'name = "Kept"' in job_text(review)
