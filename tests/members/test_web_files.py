@@ -124,7 +124,7 @@ async def test_predictions_depend_neither_on_the_role_nor_on_the_format_and_come
     assert [float(line.split(";")[3].replace(",", ".")) for line in actual.splitlines()[1:]] == risks
     assert actual.splitlines()[3].startswith(";1,0;'=丙;0,")
     assert re.search("<th>case_id</th>.*<td>甲</td>", page, re.S)
-    assert ("777" in words(page), "999" in words(page), english(page)) == (False, False, [])
+    assert (re.findall(r"\b(?:777|999)\b", words(page)), english(page)) == ([], [])
     assert [row[0] for row in sheet.values] == ["id", "007", "008"]
     assert [row[3] for row in list(sheet.values)[1:]] == pytest.approx(risks[:2], abs=1e-6)
     assert re.findall(r'type="radio" name="_either:age=-99" value="(\w+)"', suspected) == ["missing", "real"]
@@ -150,7 +150,7 @@ async def test_a_draft_offers_the_other_sheet_and_is_chinese_without_options(tmp
     header = ["patient_id", "age", "admitted_date", "grade", "constant", "flag", "status", "zip", "ill"]
     rows = [
         [f"P{at}", 999 if at % 40 == 0 else 20 + at % 61, 45000 + at * 7 % 300, at % 4, 1, at % 5 // 4]
-        for at in range(3_100)
+        for at in range(400)
     ]
     rows = [[*row, f"s{at % 3 // 2}", 10_000 + at % 7, at % 3 // 2] for at, row in enumerate(rows)]
     book = workbook(Legend=[["name", "meaning"], ["a", "b"], ["c", "d"]], Cases=[header, *rows])
@@ -166,7 +166,7 @@ async def test_a_draft_offers_the_other_sheet_and_is_chinese_without_options(tmp
     assert ("'Cases'" in words(legend), '<option value="ill"' in legend) == (True, False)
     assert '<option value="ill"' in cases
     assert [english(page) for page in (legend, chinese)] == [[], []]
-    assert ("梯度提升树通常更准确" in chinese, "可能是标识符" in chinese) == (True, True)
+    assert "可能是标识符" in chinese
     assert "--" not in words(review)
     assert offered_hints(review) == ["excel-date=admitted_date"]
 

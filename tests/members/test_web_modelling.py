@@ -313,7 +313,7 @@ async def test_an_analyst_predicts_for_its_upload_only_while_it_is_assigned(tmp_
 
         assert [float(row["ill_probability"]) for row in rows] == pytest.approx(expected.answers, abs=1e-4)
         # The codes of an approval are values from the member's data.
-        assert ["age=777" in text for text in (page, (await predict(admin))[2])] == [False, True]
+        assert ["In column age, 777" in text for text in (page, (await predict(admin))[2])] == [False, True]
         status, _, error = await predict(ann, "height\n170\n180\n")
         assert (status, "age" in error, "lepton-uploads" in error) == (422, True, False)
         assert ["tab-predict" in (await user.open(f"/jobs/{job}"))[2] for user in (ann, ben)] == [True, False]
