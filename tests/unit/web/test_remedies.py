@@ -4,6 +4,7 @@ import csv
 from types import SimpleNamespace
 
 import pytest
+from starlette.requests import Request
 
 from node.analytics.data.choices import parse_choices, remedy
 from node.analytics.data.reading import read_rows
@@ -15,6 +16,8 @@ from node.base.message_layouts import pack, unpack
 from node.base.messages import Message
 from node.learning.data.advice import missing_options
 from node.tables import SuspectedCode, describe_codes, file_source
+from node.web.pages import Pages
+from node.web.permissions import User
 from node.web.remedies import PLACES, Control, controls_for, places_for
 
 pytestmark = pytest.mark.tier("ci")
@@ -117,3 +120,17 @@ def test_an_advised_command_links_to_its_form():
 
 def test_every_linked_command_has_a_form():
     assert [place.action for place in PLACES.values() if place.action not in form_actions()] == []
+
+
+@pytest.mark.parametrize(("role", "has_link"), [("admin", True), ("viewer", False)])
+def test_an_outcome_links_to_the_advised_form_or_names_its_role(role, has_link):
+    state = {"user": User("ann", (role,))}
+    request = Request(
+        {"type": "http", "method": "GET", "path": "/", "query_string": b"", "headers": [], "state": state}
+    )
+    facts = {"why": "", "remarks": ["To end it, run: lepton permit stop 5be1c0de"], "back": "/"}
+
+    page = Pages(None, "east").render(request, "outcome.html", "Done", facts).body.decode()
+
+    assert ('<a href="/permits?id=5be1c0de">Stop a permit</a>' in page) == has_link
+    assert ("“Stop a permit” needs the role" in page) != has_link
