@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from node.api.errors import InvalidArgument
 from node.app.authoring.files.checks.values import text_problems
-from node.app.text.timestamps import END_OF_DAY_MS
+from node.app.text.timestamps import DAY_MS, END_OF_DAY_MS
 from node.base.messages import Message
 from node.base.types import Digest, OrgId, is_org_id
 from node.ledger.contracts.agreements import Operation
@@ -46,14 +46,33 @@ def parse_moment(text: str) -> int:
     return (aware - datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)) // datetime.timedelta(milliseconds=1)
 
 
+def parse_period(since: str, until: str) -> tuple[int, int | None]:
+    """Parse an audit's start and its excluded end, either of which may be empty. Equal dates mean that whole day."""
+    since_ms = parse_moment(since) if since else 0
+    if not until:
+        return since_ms, None
+    until_ms = parse_moment(until)
+    if since and until_ms == since_ms and _is_date(since) and _is_date(until):
+        return since_ms, since_ms + DAY_MS
+    if until_ms <= max(since_ms, 0):
+        raise InvalidArgument(
+            Message.of("the period is empty: its end, {until}, is excluded and must be after its start", until=until)
+        )
+    return since_ms, until_ms
+
+
 def parse_until(text: str) -> int:
     """Parse the end of an agreement or grant. A date includes that whole day in UTC. `until_text` is the inverse."""
     moment_ms = parse_moment(text)
+    return moment_ms + END_OF_DAY_MS if _is_date(text) else moment_ms
+
+
+def _is_date(text: str) -> bool:
     try:
         datetime.date.fromisoformat(text)
     except ValueError:
-        return moment_ms
-    return moment_ms + END_OF_DAY_MS
+        return False
+    return True
 
 
 def parse_digest(text: str, what: str) -> Digest:

@@ -8,7 +8,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
-from node.api.arguments import parse_moment, parse_org
+from node.api.arguments import parse_org, parse_period
 from node.api.errors import InvalidArgument
 from node.api.oversight.answered_queries import answered_queries
 from node.api.oversight.audit_entries import AuditEntry, Filter, as_csv, entry_of, use_of
@@ -23,13 +23,15 @@ from node.app.folder.users import OWNER, SSO_PREFIX, Users
 from node.app.text.study_text import study_state
 from node.app.text.timestamps import now_ms
 from node.base.atomic_files import atomic_write
+from node.base.messages import Message
+from node.base.types import OrgId
 from node.core.permits import Journal, Kind, Name
 from node.edge.rpc import LISTED_MAX
 from node.edge.storage import SqliteReader
-from node.ledger.contracts import sharing, studies, training
+from node.ledger.contracts import membership, sharing, studies, training
 from node.ledger.contracts.contract import view
 
-UNKNOWN_DATA: Final = "(the record of its approval is missing)"
+UNKNOWN_DATA: Final = Message.of("(the record of its approval is missing)")
 ENTRIES_MAX: Final = 10_000
 """In one `AuditReport`. A CSV export has no limit."""
 
@@ -110,11 +112,11 @@ class Audit:
             person: Only what this person did, asked for or approved.
             org: Only what concerns this organisation.
             since: The start, as an ISO 8601 date or time, in UTC by default.
-            until: The end, which is excluded, in the same format.
+            until: The end, which is excluded, in the same format. If both are the same date, the period is that day.
             last: How many of the latest entries to return.
 
         Raises:
-            InvalidArgument: A filter is invalid, or this member knows no such data.
+            InvalidArgument: A filter is invalid, or this member knows no such data, organisation or person.
         """
         if not 0 <= last <= ENTRIES_MAX:
             raise InvalidArgument(f"ask for 0 to {ENTRIES_MAX} entries, not {last}; for more, export them as CSV")
@@ -162,9 +164,7 @@ class Audit:
         return await run_in_thread(read)
 
     def _filter(self, data: str, person: str, org: str, since: str, until: str) -> Filter:
-        since_ms, until_ms = parse_moment(since) if since else 0, parse_moment(until) if until else None
-        if until_ms is not None and until_ms <= max(since_ms, 0):
-            raise InvalidArgument(f"the period is empty: its end, {until}, is excluded and must be after its start")
+        since_ms, until_ms = parse_period(since, until)
         own, since_ms = self._session.settings.org, min(max(since_ms, 0), TIME_MS_MAX)
         return Filter(own, data, org and parse_org(org), person, since_ms, until_ms)
 
@@ -184,17 +184,37 @@ class Audit:
                 try:
                     wanted = wanted.with_descendants(self._folder, journal_of(self._folder).read().lineage)
                 except OSError as error:
-                    report.notes.append(f"The uses of data sets derived from {wanted.data} are missing: {error}")
+                    report.notes.append(
+                        Message.of(
+                            "The uses of data sets derived from {data} are missing: {error}",
+                            data=wanted.data,
+                            error=error,
+                        )
+                    )
             name = self._session.full_name(wanted.data)
             is_registered = ledger is not None and sharing.data_set(view(ledger, sharing.NAME), name) is not None
             # An empty report on a mistyped name would suggest that nobody used the data.
             if wanted.data and not is_registered and not any(map(wanted.names_data, report.records())):
                 raise InvalidArgument(
-                    f"the ledger has no data set {name}, and the audit trail has no data or file {wanted.data}; to "
-                    "list what was used: lepton audit"
+                    Message.of(
+                        "the ledger has no data set {name}, and the audit trail has no data or file "
+                        "{data}; to list what was used: lepton audit",
+                        name=name,
+                        data=wanted.data,
+                    )
+                )
+            if wanted.org and not _is_known_org(wanted, report, ledger):
+                raise InvalidArgument(
+                    Message.of(
+                        "the ledger has no organisation {org}; to list them: lepton network members", org=wanted.org
+                    )
                 )
             if wanted.person and not self._is_account(wanted, report):
                 wanted = replace(wanted, by_label=True)
+                if not any(map(wanted.names_person, report.records())):
+                    raise InvalidArgument(
+                        Message.of("the audit trail names no person {person}; check the spelling", person=wanted.person)
+                    )
             yield report, wanted
 
     def _is_account(self, wanted: Filter, report: Report) -> bool:
@@ -203,6 +223,15 @@ class Audit:
         if name == OWNER or name.startswith(SSO_PREFIX) or Users(self._folder).get(name) is not None:
             return True
         return any(map(wanted.names_person, report.records()))
+
+
+def _is_known_org(wanted: Filter, report: Report, ledger: SqliteReader | None) -> bool:
+    """After a refounding, only the trail knows the members that were left out."""
+    if wanted.org == wanted.own:
+        return True
+    if ledger is not None and membership.status_of(view(ledger, membership.NAME), OrgId(wanted.org)) is not None:
+        return True
+    return any(map(wanted.names_org, report.records()))
 
 
 def _matching(report: Report, wanted: Filter) -> Iterator[Record]:

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any, TypedDict
 
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.edge.rpc import Outcome
 from node.edge.vault import (
     OrphanCleanup,
@@ -107,13 +108,40 @@ class LineageUse(TypedDict):
     blocked: list[str]
 
 
+class RetiredVersion(TypedDict):
+    """A version that an opt-out has retired."""
+
+    version: int | None
+    """Its number in the vault. Once it is erased, that on the ledger, or None if it was never registered."""
+    is_stored: bool
+    is_paused: bool
+    """Whether nothing has replaced it, so that erasing keeps it."""
+    holders: list[str]
+    """The members that were given its key or a file of the data set, and so may have its rows."""
+    replicas: list[str]
+    """The members that store an encrypted replica of it."""
+
+
+class LineageUpdate(TypedDict):
+    """What a data set that is out of date needs from other members. If all are empty, a plain rebuild updates it."""
+
+    fetches: list[str]
+    """The fetched data sets whose owners have a newer version."""
+    linkages: list[str]
+    """The data sets whose linkages this member must repeat."""
+    waits_for: list[str]
+    """The members that must repeat a linkage which they proposed."""
+
+
 class LineageNode(TypedDict):
     """A version of a data set. A source lists only its sources, and a descendant only its descendants and uses."""
 
     data: str
     """`owner/name`."""
     version: int | None
-    """Of a source, the version that was read. None if it was removed, and its number is unknown."""
+    """Of a source, the version that was read, or its replacement. None if it was removed, and its number is unknown."""
+    replaces: int | None
+    """Of a source, the version that was read, if an opt-out has since replaced that by `version`."""
     latest_version: int | None
     purpose: str
     schema: str | None
@@ -124,6 +152,12 @@ class LineageNode(TypedDict):
     """Whether the vault still has this version."""
     is_outdated: bool
     """Whether its sources have changed, or a newer version can be fetched. It is not set for sources."""
+    update: LineageUpdate | None
+    """None unless it `is_outdated`."""
+    is_retired: bool
+    """Whether an opt-out has retired this version."""
+    retired: list[RetiredVersion]
+    """All retired versions of the data set. It is not set for sources."""
     sources: list[LineageNode]
     descendants: list[LineageNode]
     uses: list[LineageUse]
@@ -156,8 +190,57 @@ class Excluded:
 
 def exclusion_summary(name: str, result: Excluded) -> str:
     """What an exclusion has done to this data set. A person may remain under a similar id, or without one."""
-    rows = counted(result.rows, "row") if result.rows else "no rows"
+    rows = counted(result.rows, "row") if result.rows else Message.of("no rows")
     if not result.replaced:
-        return f"Removed {rows}. Version {result.version} of {name} is the latest."
-    earlier = " ".join(f"Version {new} replaces version {old}." for old, new in sorted(result.replaced.items()))
-    return f"Removed {rows} from the latest version of {name}, which is version {result.version}. {earlier}"
+        return Message.of(
+            "Removed {rows}. Version {number} of {name} is the latest.", rows=rows, number=result.version, name=name
+        )
+    earlier = Message(" ").join(
+        Message.of("Version {new} replaces version {old}.", new=new, old=old)
+        for old, new in sorted(result.replaced.items())
+    )
+    return Message.of(
+        "Removed {rows} from the latest version of {name}, which is version {number}. {earlier}",
+        rows=rows,
+        name=name,
+        number=result.version,
+        earlier=earlier,
+    )
+
+
+def erasure_summary(erased: Erased) -> list[str]:
+    """What an erasure has deleted from the vault, and what it has kept."""
+    lines = [
+        Message.of("Erased version {number} of {name}.", number=each.version, name=each.name) for each in erased.removed
+    ]
+    lines += [Message.of("NOT ERASED: {note}", note=note) for note in erased.kept]
+    return lines or [Message.of("There is nothing to erase in the vault: no stored version was retired by an opt-out.")]
+
+
+def retired_text(retired: RetiredVersion) -> str:
+    """What has become of a retired version, and who may have a copy."""
+    version = Message.of("An unregistered version")
+    if retired["version"] is not None:
+        version = Message.of("Version {number}", number=retired["version"])
+    if not retired["is_stored"]:
+        state = Message.of("{version} was retired by an opt-out, and is erased.", version=version)
+    elif retired["is_paused"]:
+        state = Message.of("{version} is paused by an opt-out, and has no replacement.", version=version)
+    else:
+        state = Message.of("{version} was retired by an opt-out, and is still in your vault.", version=version)
+    sentences = [state]
+    if holders := ", ".join(retired["holders"]):
+        sentences.append(Message.of("{orgs} may have a copy.", orgs=holders))
+    if replicas := ", ".join(retired["replicas"]):
+        sentences.append(Message.of("Encrypted replicas are at: {orgs}.", orgs=replicas))
+    return Message(" ").join(sentences)
+
+
+def rebuild_summary(name: str, result: Joined) -> str:
+    """What a rebuild has made of this data set."""
+    return Message.of(
+        "Rebuilt {name}, which is at version {number} ({rows}).",
+        name=name,
+        number=result.version,
+        rows=counted(result.rows, "row"),
+    )

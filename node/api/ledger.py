@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypedDict
 
-from node.api.arguments import parse_digest, parse_moment, parse_org
+from node.api.arguments import parse_digest, parse_org, parse_period
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.app.admin.audit import gather
@@ -163,6 +163,13 @@ class Ledger:
         with _reader(self._folder) as reader:
             return sharing.data_set(view(reader, sharing.NAME), self._session.full_name(data)) is not None
 
+    def check_audit(self, *, data: str = "", org: str = "", since: str = "", until: str = "") -> None:
+        """Raise the `InvalidArgument` that `audit` would, without reading any block. Blocks the calling thread."""
+        subject = self._subject(data, org)
+        parse_period(since, until)
+        with _reader(self._folder) as reader:
+            _require_known(reader, subject)
+
     def audit(
         self, *, data: str = "", org: str = "", since: str = "", until: str = "", progress: Progress = no_progress
     ) -> Iterator[Audit]:
@@ -175,14 +182,15 @@ class Ledger:
             data: The data set to audit.
             org: The organisation to audit, instead of `data`.
             since: The start, as an ISO 8601 date or time, in UTC by default.
-            until: The end, in the same format.
+            until: The end, which is excluded, in the same format. If both are the same date, the period is that day.
             progress: Called with the current height and the chain's height.
 
         Raises:
-            InvalidArgument: Both or neither of `data` and `org` were given, or the ledger doesn't know the name.
+            InvalidArgument: Both or neither of `data` and `org` were given, the ledger doesn't know the name, or the
+                period is invalid.
         """
         subject = self._subject(data, org)
-        from_ms, until_ms = parse_moment(since) if since else 0, parse_moment(until) if until else None
+        from_ms, until_ms = parse_period(since, until)
         with _reader(self._folder) as reader:
             _require_known(reader, subject)
             top = reader.height()
@@ -229,12 +237,14 @@ class Ledger:
 
     def _subject(self, data: str, org: str) -> Subject:
         if bool(data) == bool(org):
-            raise InvalidArgument("specify what to audit: either --data NAME or --org ORGANISATION")
+            raise InvalidArgument(Message.of("specify what to audit: either --data NAME or --org ORGANISATION"))
         if org:
             return Subject("", parse_org(org))
         name = self._session.full_name(data)
         if data_owner(name) is None:
-            raise InvalidArgument(f"{data!r} is not the name of a data set; write it as owner/name")
+            raise InvalidArgument(
+                Message.of("{data!r} is not the name of a data set; write it as owner/name", data=data)
+            )
         return Subject(name, "")
 
 
@@ -272,14 +282,21 @@ def _require_known(reader: SqliteReader, subject: Subject) -> None:
             )
         )
     if subject.org and membership.status_of(view(reader, membership.NAME), OrgId(subject.org)) is None:
-        raise InvalidArgument(f"the ledger has no organisation {subject.org}; to list them: lepton network members")
+        raise InvalidArgument(
+            Message.of("the ledger has no organisation {org}; to list them: lepton network members", org=subject.org)
+        )
 
 
 def _block(reader: SqliteReader, height: int) -> CertifiedBlock:
     certified = reader.block(Height(height))
     if certified is None:
         raise InvalidArgument(
-            f"there is no block {height} here; this member stores heights {reader.base()} to {reader.height()}"
+            Message.of(
+                "there is no block {height} here; this member stores heights {first} to {last}",
+                height=height,
+                first=reader.base(),
+                last=reader.height(),
+            )
         )
     return certified
 

@@ -11,7 +11,9 @@ from node.api.linkage.options import Choices, parse_purpose, proposed_fields, re
 from node.api.oversight.comments import commenting
 from node.api.reviews.linkage import linkage_question
 from node.api.session import Progress, Session, accepted, no_progress, warn_if_slow
+from node.app.text.words import word
 from node.base.findings.acceptance import accepting
+from node.base.messages import Message
 from node.edge.rpc import Outcome, topics
 from node.edge.rpc.linkage_shapes import Linkage, LinkageProposal, LinkageSummary
 from node.ledger.contracts import linkages
@@ -94,7 +96,9 @@ class Linkages:
             "description": description,
         }
         if proposal["partner"] == session.settings.org:
-            raise InvalidArgument("name another member as the partner. To combine your own tables: lepton data join")
+            raise InvalidArgument(
+                Message.of("name another member as the partner. To combine your own tables: lepton data join")
+            )
         await session.require_members([proposal["partner"]])
         choices = Choices(data_set, [field["label"] for field in fields], ids_max, columns, name, read_as)
         with accepting(accept):
@@ -128,9 +132,21 @@ class Linkages:
         session = self._session
         details = await self.get(linkage)
         if session.settings.org not in (details["proposer"], details["partner"]):
-            raise InvalidArgument(f"only {details['proposer']} and {details['partner']} decide on this linkage")
+            raise InvalidArgument(
+                Message.of(
+                    "only {proposer} and {partner} decide on this linkage",
+                    proposer=details["proposer"],
+                    partner=details["partner"],
+                )
+            )
         if details["state"] in ("done", "refused", "stopped"):
-            raise InvalidArgument(f"linkage {details['id'][:8]} has ended ({details['state']}); propose a new one")
+            raise InvalidArgument(
+                Message.of(
+                    "linkage {id} has ended ({state}); propose a new one",
+                    id=details["id"][:8],
+                    state=word(details["state"]),
+                )
+            )
         choices = Choices(data_set, id_columns, ids_max, columns, name, read_as, repeat_under).completed(details)
         with accepting(accept):
             options, review = await reviewed_options(session, details, details, choices)

@@ -40,6 +40,7 @@ from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import own_records
+from node.app.text.words import word
 from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
@@ -50,9 +51,9 @@ from node.edge.rpc.actor import caller
 from node.ledger.memory import MemoryState
 
 MATCHES_MAX: Final = 5
-_STILL_SHOWN: Final = (
-    "The stop is in force, but the ledger still shows the consent, so it stays listed as unconfirmed. The daemon's log "
-    "says why the ledger refused the withdrawal."
+_STILL_SHOWN: Final = Message.of(
+    "The stop is in force, but the ledger still shows the consent, so it stays listed as unconfirmed. "
+    "The daemon's log says why the ledger refused the withdrawal."
 )
 
 
@@ -117,7 +118,14 @@ class _View:
             )
         if len(ids) > 1:
             examples = ", ".join(ids[:MATCHES_MAX])
-            raise InvalidArgument(f"{len(ids)} permits begin with {prefix!r}; use more digits, as in {examples}")
+            raise InvalidArgument(
+                Message.of(
+                    "{count} permits begin with {prefix!r}; use more digits, as in {examples}",
+                    count=len(ids),
+                    prefix=prefix,
+                    examples=examples,
+                )
+            )
         return items
 
 
@@ -302,7 +310,7 @@ class Permits:
                 claims = None
                 failure = UNREADABLE
                 if isinstance(error, OSError) and error.errno is not None:
-                    failure = f"cannot tell what waits for confirmation: {error}"
+                    failure = Message.of("cannot tell what waits for confirmation: {error}", error=error)
             yield _View(self._folder, shown, policy_of(self._session.settings), claims or [], failure)
 
     def _prepare(self, prefix: str, version: int | None, *, outside_agreement: bool) -> Confirmation:
@@ -351,11 +359,15 @@ class Permits:
                     Message.of(
                         "{name} is {state}, and does not wait for confirmation; to see what does: {lepton permit list}",
                         name=label_of(name),
-                        state=item.state,
+                        state=word(item.state),
                     )
                 )
             if version is not None:
-                raise InvalidArgument(f"{label_of(name)} is no grant in force, so it cannot be extended to a version")
+                raise InvalidArgument(
+                    Message.of(
+                        "{permit} is no grant in force, so it cannot be extended to a version", permit=label_of(name)
+                    )
+                )
             entries = tuple(confirmation(view.shown, permit))
             return prepare(view.reach, permit, entries, view.claims, claim_reviews(view.shown, permit))
 
@@ -392,7 +404,9 @@ def _require_role(name: Name) -> None:
     """Otherwise a forged record would let an approver give consent that needs an admin. Any can be the second."""
     actor = caller()
     if KINDS[name.kind].needs_admin and not (actor.is_admin or actor.via == "command"):
-        raise InvalidArgument(f"only an admin can give {label_of(name)}, so ask one to confirm it")
+        raise InvalidArgument(
+            Message.of("only an admin can give {permit}, so ask one to confirm it", permit=label_of(name))
+        )
 
 
 def _is_current(item: Item) -> bool:

@@ -37,7 +37,9 @@ _EXACT_MAX: Final = {pa.float16(): 2**11, pa.float32(): 2**24, pa.float64(): EXA
 _ESCAPED: Final = re.compile(r"""^('|=")|"$""")
 """Spreadsheets keep an id as text with '007 or ="007"."""
 _TYPOGRAPHIC: Final = str.maketrans({"\N{MINUS SIGN}": "-", "\N{RIGHT SINGLE QUOTATION MARK}": "'"})
-_LOST_DIGITS: Final = "are floating-point numbers that may have lost digits; export them as integers or text"
+_LOST_DIGITS: Final = Message.of(
+    "are floating-point numbers that may have lost digits; export them as integers or text"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,13 +85,17 @@ def clean_ids(texts: Iterable[str | None], name: str) -> list[str]:
     """The distinct ids without blanks around them. Raises `TableError` if there is none, or one is unusable."""
     ids = list(filter(None, dict.fromkeys(text and text.strip(BLANKS + "\ufeff") for text in texts)))
     if not ids:
-        raise TableError(f"{name} has no ids: write one on each line")
+        raise TableError(Message.of("{name} has no ids: write one on each line", name=name))
     if any(map(_ROUNDED.fullmatch, ids)):
-        raise TableError(f"the ids in {name} {_LOST_DIGITS}")
+        raise TableError(Message.of("the ids in {name} {problem}", name=name, problem=_LOST_DIGITS))
     if markers := list(filter(is_na, ids)):
         raise TableError(
-            f"{name} has {markers[0]!r}, which marks a missing value and is not an id: remove it. If it is somebody's "
-            "id, exclude that person by another column, such as a customer number"
+            Message.of(
+                "{name} has {value!r}, which marks a missing value and is not an id: remove it. If it is "
+                "somebody's id, exclude that person by another column, such as a customer number",
+                name=name,
+                value=markers[0],
+            )
         )
     return ids
 
@@ -117,7 +123,11 @@ def find_persons(
         texts = codes if by == "codes" else named
     distinct = list(filter(None, dict.fromkeys(texts)))
     if any(map(_ROUNDED.fullmatch, distinct)):
-        raise TableError(f"the ids in column {column} of {source.name} {_LOST_DIGITS}")
+        raise TableError(
+            Message.of(
+                "the ids in column {column} of {name} {problem}", column=column, name=source.name, problem=_LOST_DIGITS
+            )
+        )
     pairs, similar = match_ids(ids, distinct)
     others = {text for name, text, label in seen if name == column and label is None}
     spared = {(id_, text) for id_, text in pairs if _spelling(id_) != _spelling(text) and _spelling(text) in others}
@@ -131,7 +141,11 @@ def find_persons(
         learned |= {(column, code, labels[code]) for _, code in pairs if code in labels and uses[labels[code]] == 1}
     matched, notes = {text for _, text in pairs}, []
     if respelled := [f"{id_!r} matches {text!r}" for id_, text in pairs if id_ != text]:
-        notes.append(f"some ids have another spelling in {source.name}: {listed(respelled, 'ids')}")
+        notes.append(
+            Message.of(
+                "some ids have another spelling in {name}: {ids}", name=source.name, ids=listed(respelled, "ids")
+            )
+        )
     if similar:
         notes.append(
             Message.finding(
@@ -171,7 +185,11 @@ def row_ids(source: TableSource, column: str, read_as: ReadAs) -> list[str | Non
     """Each row's id, or None if it has none. Raises `TableError`."""
     _, texts = _read_column(source, column, read_as)
     if any(map(_ROUNDED.fullmatch, filter(None, set(texts)))):
-        raise TableError(f"the ids in column {column} of {source.name} {_LOST_DIGITS}")
+        raise TableError(
+            Message.of(
+                "the ids in column {column} of {name} {problem}", column=column, name=source.name, problem=_LOST_DIGITS
+            )
+        )
     return [text if text and not is_na(text) else None for text in texts]
 
 
@@ -211,7 +229,9 @@ def _redcap_records(source: TableSource, column: str, read_as: ReadAs, count: in
         return None
     records = row_ids(source, keys.record, replace(read_as, codes=True))
     if len(records) != count:
-        raise TableError(f"cannot tell which lines of {source.name} are rows. Remove its totals and footnotes")
+        raise TableError(
+            Message.of("cannot tell which lines of {name} are rows. Remove its totals and footnotes", name=source.name)
+        )
     return records
 
 
@@ -228,9 +248,13 @@ def _ids_of_records(
     rows = list(zip(records, ids, strict=True))
     if None in ids and any(not record and id_ in matched for record, id_ in rows):
         raise TableError(
-            f"{name} is a REDCap export with rows that have no {column}, and only the record id can tell whose they "
-            "are. Exclude by a column that every row has, or export each row's record id too, and name its column "
-            "record_id"
+            Message.of(
+                "{name} is a REDCap export with rows that have no {column}, and only the record id can "
+                "tell whose they are. Exclude by a column that every row has, or export each row's record "
+                "id too, and name its column record_id",
+                name=name,
+                column=column,
+            )
         )
     known = ids_by_record(records, ids)
     # Another id may be another person, as when the exports of two projects were concatenated.
@@ -239,8 +263,14 @@ def _ids_of_records(
         shown = listed(list(map(repr, staying)), "ids")
         if any(not id_ and others.get(record) for record, id_ in rows):
             raise TableError(
-                f"{name} has rows without {column} in REDCap records that have both an excluded id and another: "
-                f"{shown}. If those are the same persons, exclude these ids too. Otherwise correct the records"
+                Message.of(
+                    "{name} has rows without {column} in REDCap records that have both an excluded id and "
+                    "another: {ids}. If those are the same persons, exclude these ids too. Otherwise "
+                    "correct the records",
+                    name=name,
+                    column=column,
+                    ids=shown,
+                )
             )
         notes.append(
             Message.finding(
@@ -327,8 +357,14 @@ def _require_same_codes(
         is_relabelled = code != label and earlier.get(code or "", label) != label
         if is_relabelled or codes.get(label or "", code) != code:
             raise TableError(
-                f"persons were excluded by their codes, but column {column} of {name} codes {label!r} differently. "
-                "Export it with the earlier codes, and without value labels if those have changed"
+                Message.of(
+                    "persons were excluded by their codes, but column {column} of {name} codes {label!r} "
+                    "differently. Export it with the earlier codes, and without value labels if those have "
+                    "changed",
+                    column=column,
+                    name=name,
+                    label=label,
+                )
             )
 
 
@@ -346,16 +382,37 @@ def _read_column(
     for note in rows.notes:
         say(f"{source.name}: {note}")
     if column not in rows.names:
-        raise TableError(f"{source.name} has no column {column}; it has {listed(column_names(source, read_as))}")
+        raise TableError(
+            Message.of(
+                "{name} has no column {column}; it has {columns}",
+                name=source.name,
+                column=column,
+                columns=listed(column_names(source, read_as)),
+            )
+        )
     if rows.broken is not None:
         raise TableError(f"{source.name}, row {rows.broken.row}: {rows.broken.reason}")
     numbers, texts = [], list[str | None]()
     for batch in rows.batches:
         cells = plain(batch.cells[column])
         if column in rows.rounded or has_lost_digits(batch.cells[column]):
-            raise TableError(f"the ids in column {column} of {source.name} {_LOST_DIGITS}")
+            raise TableError(
+                Message.of(
+                    "the ids in column {column} of {name} {problem}",
+                    column=column,
+                    name=source.name,
+                    problem=_LOST_DIGITS,
+                )
+            )
         if pa.types.is_nested(cells.type):
-            raise TableError(f"column {column} of {source.name} has type {cells.type}, but ids are numbers or text")
+            raise TableError(
+                Message.of(
+                    "column {column} of {name} has type {type}, but ids are numbers or text",
+                    column=column,
+                    name=source.name,
+                    type=cells.type,
+                )
+            )
         numbers.append(batch.rows)
         texts += id_texts(cells)
     return np.concatenate(numbers), texts

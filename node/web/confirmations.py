@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.api import InvalidArgument, Member, Question
+from node.api.oversight.permit_titles import described_title
 from node.api.study.text import WITHOUT_ALLOWED
 from node.app.operations.table import OPERATIONS
 from node.app.text.motions import motion_text
@@ -229,7 +230,8 @@ async def _permit(member: Member, id_: str) -> _Subject:
         for permit in await member.permits.list():
             if permit["id"].startswith(id_):
                 parties = {"Data": ", ".join(permit["data"]), "Recipients": ", ".join(permit["recipients"])}
-                return permit["title"], {"Permit": word(permit["kind"]), **_identity(permit), **parties}
+                title = described_title(permit["title"], permit["kind"])
+                return title, {"Permit": word(permit["kind"]), **_identity(permit), **parties}
     return id_[:8], {}
 
 

@@ -22,6 +22,7 @@ from node.edge.rpc.inbox_shapes import ids_of
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
 from node.web.decisions import people
+from node.web.opt_outs import opt_out_facts
 from node.web.pages import PageData
 from node.web.request_text import reason_text
 from node.web.sessions import may
@@ -46,7 +47,7 @@ async def data(member: Member, request: Request) -> PageData:
             "own": [data_set for data_set in sets if data_set["owner"] == org],
             "others": [data_set for data_set in sets if data_set["owner"] != org],
             "stored": await _stored(request, org),
-            "paused": list(status.get("paused_data", ())) if may(request, "data.resume") else [],
+            **await opt_out_facts(member, request, status),
             "grants": grants,
             "uses": await _uses(member, request),
             "traced": await _traced(request, org),

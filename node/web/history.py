@@ -5,20 +5,36 @@ import json
 import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Mapping
+from typing import Any
 
 from starlette.background import BackgroundTask
 from starlette.requests import Request
 from starlette.responses import FileResponse, Response
 
 from node.api import InvalidArgument, Member
-from node.app.documents.auditfile import own_uses
+from node.api.audit import UNKNOWN_DATA
+from node.api.oversight.audit_entries import detail_rows, subject_text
+from node.api.oversight.audit_wording import failure_word, person_text, status_text
+from node.app.documents.auditfile import closes_rules, own_uses
 from node.base.environment import child_environment
 from node.web.pages import PageData
+from node.web.permissions import without_paths
+from node.web.permits import without_options
 from node.web.sessions import may
 from node.web.staging import StagingDirectory
 
 LISTED = 50
 ENTRIES_SHOWN = 200
+_WORDING = {
+    "unknown_data": UNKNOWN_DATA,
+    "subject_text": subject_text,
+    "detail_rows": detail_rows,
+    "person_text": person_text,
+    "status_text": status_text,
+    "closes_rules": closes_rules,
+    "failure_word": failure_word,
+    "without_options": without_options,
+}
 
 
 async def blocks(member: Member, request: Request) -> PageData:
@@ -29,7 +45,9 @@ async def blocks(member: Member, request: Request) -> PageData:
 async def block(member: Member, request: Request) -> PageData:
     """The page `/history/blocks/HEIGHT`."""
     height = request.path_params["height"]
-    return PageData("block.html", "Block", {"block": await member.ledger.block(height)}, is_live=False)
+    shown = await member.ledger.block(height)
+    (latest,) = await member.ledger.blocks(1)
+    return PageData("block.html", "Block", {"block": shown, "has_next": height < latest["height"]}, is_live=False)
 
 
 async def transaction(member: Member, request: Request) -> PageData:
@@ -42,19 +60,46 @@ async def transaction(member: Member, request: Request) -> PageData:
 
 async def audit(member: Member, request: Request) -> PageData:
     """The page `/history/audit`: the trail for those who may see it, and the ledger's report on a subject."""
-    filters, trail, report = _filters(request), None, None
-    if may(request, "audit.trail"):
-        async with request.app.state.exports:
-            trail = await member.audit.trail(last=ENTRIES_SHOWN, **filters)
-    data, org = filters["data"], filters["org"]
-    # The trail also takes a file, or both filters at once.
-    if (data or org) and (
-        trail is None or not data or (not org and await asyncio.to_thread(member.ledger.is_registered, data))
-    ):
-        options = {"data": data, "org": org, "from": filters["since"], "to": filters["until"]}
-        report = json.loads(await run_audit(request, options))
-    facts = {"filters": filters, "trail": trail, "audit": report, "uses": report and own_uses(report)}
+    filters = _filters(request)
+    trail = None
+    report = None
+    error = ""
+    try:
+        if may(request, "audit.trail"):
+            async with request.app.state.exports:
+                trail = await member.audit.trail(last=ENTRIES_SHOWN, **filters)
+        report = await _ledger_report(member, request, filters, has_trail=trail is not None)
+    except InvalidArgument as invalid:
+        error = without_paths(request, str(invalid))
+    facts = {
+        "filters": filters,
+        "error": error,
+        "trail": trail,
+        "audit": report,
+        "uses": report and own_uses(report),
+        **_WORDING,
+    }
     return PageData("audit.html", "Data access audit", facts, is_live=False)
+
+
+async def _ledger_report(
+    member: Member, request: Request, filters: Mapping[str, str], *, has_trail: bool
+) -> dict[str, Any] | None:
+    """None without a subject, or if only the trail takes it: a file, or a data set together with an organisation."""
+    data = filters["data"]
+    org = filters["org"]
+    if not (data or org):
+        return None
+    if has_trail and data and (org or not await asyncio.to_thread(member.ledger.is_registered, data)):
+        return None
+    since = filters["since"]
+    until = filters["until"]
+    # The subprocess reports its errors as plain text, which cannot be translated.
+    await asyncio.to_thread(member.ledger.check_audit, data=data, org=org, since=since, until=until)
+    report: dict[str, Any] = json.loads(
+        await run_audit(request, {"data": data, "org": org, "from": since, "to": until})
+    )
+    return report
 
 
 async def trail_file(request: Request) -> Response:

@@ -23,7 +23,9 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 
 from node.analytics.reports.numbers import share_text
 from node.api import Member
+from node.api.data_results import retired_text
 from node.api.oversight.audit_wording import display_text, grant_limits
+from node.api.oversight.permit_titles import described_label, described_title
 from node.api.study.text import PRIVATE_LIMITS, RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, WITHOUT_PRIVATE
 from node.app.jobs.progress import format_loss, rounds_of
 from node.app.jobs.waits import is_stuck, shown_state, waits
@@ -37,6 +39,7 @@ from node.base.errors import ExplainedError
 from node.base.messages import is_warning
 from node.base.ml.metrics import format_metric
 from node.ledger.contracts.contract import is_text
+from node.ledger.messages import refusal_message
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
 from node.web.permissions import Forbidden, User, roles_for, without_paths
 from node.web.remedies import controls_for, places_for
@@ -55,7 +58,7 @@ CACHED_PAGES_MAX = 64
 YEAR_S = 365 * 24 * 3_600
 DESTRUCTIVE_VERBS = frozenset(
     {"cancel", "discard", "exclude", "leave", "purge", "refuse", "release", "remove", "revoke", "stop", "suspend"}
-    | {"abandon", "withdraw"}
+    | {"abandon", "erase", "stop_data", "withdraw"}
 )
 """An action such as `jobs.stop` ends or deletes something, so its button doesn't look like the way forward."""
 
@@ -113,6 +116,7 @@ class Pages:
         )
         self._templates.globals.update(study_risks=RISKS, without_forbidden=WITHOUT_FORBIDDEN)
         self._templates.globals.update(exact_risks=EXACT_RISKS, without_exact=WITHOUT_EXACT)
+        self._templates.globals.update(refusal_message=refusal_message)
         self._templates.globals.update(private_limits=PRIVATE_LIMITS, without_private=WITHOUT_PRIVATE)
         self._templates.globals.update(roles_for=roles_for, places_for=places_for)
         self._templates.tests.update(stuck=is_stuck, warning=is_warning)
@@ -122,6 +126,9 @@ class Pages:
             last_day=day_before,
             audit_wording=display_text,
             grant_limits=grant_limits,
+            permit_title=described_title,
+            retired_text=retired_text,
+            term_label=described_label,
             metric=format_metric,
             loss=format_loss,
             rounds=rounds_of,

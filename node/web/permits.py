@@ -1,17 +1,32 @@
 """The page that shows who may use this member's data now."""
 
+import re
+from collections.abc import Mapping
+from typing import Final
+
 from starlette.requests import Request
 
 from node.api import Member
+from node.api.oversight.audit_wording import person_text
 from node.api.oversight.permit_text import expiry_text, limits_text
+from node.api.permit_shapes import PermitSummary
 from node.web.pages import PageData
 from node.web.permissions import require_role
 
+_FILTERS: Final = ("data", "org", "kind")
+_WITH_OPTIONS: Final = ("options", "question")
+"""The labels of the texts that Lepton writes as a command's options."""
+_DASHES: Final = re.compile(r"(?<!\S)--(?=[a-z])")
+
 
 async def permits(member: Member, request: Request) -> PageData:
-    """The page `/permits`. `?all=yes` adds ended permits and pinned keys, and `?id=ID` shows one in full."""
+    """The page `/permits`, filtered by `data`, `org` and `kind`.
+
+    `?all=yes` adds ended permits and pinned keys, and `?id=ID` shows one in full.
+    """
     notices: list[str] = []
     shows_all = "all" in request.query_params
+    filters = {name: request.query_params.get(name, "") for name in _FILTERS}
     id_ = request.query_params.get("id")
     details = None
     if id_:
@@ -22,11 +37,27 @@ async def permits(member: Member, request: Request) -> PageData:
     if details is not None:
         listed = [permit for permit in listed if permit["id"] == details["id"]]
     facts = {
-        "permits": listed,
+        "permits": [permit for permit in listed if _matches(permit, filters)],
+        "unfiltered": listed,
+        "filters": filters,
         "details": details,
         "shows_all": shows_all,
         "notices": notices,
         "limits": limits_text,
         "expiry_text": expiry_text,
+        "person_text": person_text,
+        "without_options": without_options,
     }
     return PageData("permits.html", "Permits", facts)
+
+
+def without_options(label: str, text: str) -> str:
+    """A term or a recorded value for a reader without a terminal: `by age` instead of `--by age`."""
+    if label in _WITH_OPTIONS and _DASHES.search(text):
+        return _DASHES.sub("", text)
+    return text
+
+
+def _matches(permit: PermitSummary, filters: Mapping[str, str]) -> bool:
+    values = {"data": permit["data"], "org": permit["recipients"], "kind": [permit["kind"]]}
+    return all(wanted in values[name] for name, wanted in filters.items() if wanted)

@@ -8,7 +8,7 @@ from typing import Any, Final
 from starlette.requests import Request
 
 from node.api import NotAccepted, Question
-from node.api.data_results import Excluded, Removed, exclusion_summary
+from node.api.data_results import Erased, Excluded, Removed, erasure_summary, exclusion_summary, rebuild_summary
 from node.api.joining import Invited
 from node.api.network import Vote
 from node.api.oversight.purging import summary
@@ -159,6 +159,10 @@ def _remarks(form: Submission, arguments: Mapping[str, Any], result: Any) -> lis
         remarks[:0] = [exclusion_summary(name, each) for name, each in results.items()]
     if isinstance(result, Removed):
         remarks += _deletion_notes(result)
+    if isinstance(result, Erased):
+        remarks += [*erasure_summary(result), *result.unreachable]
+    if form.action == "data.rebuild":
+        remarks += [rebuild_summary(name, joined) for name, joined in result.items()]
     if form.action == "member.purge":
         remarks.append(summary(result))
     if form.action == "agreements.check_document" and result["document"]:

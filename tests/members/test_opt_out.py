@@ -200,8 +200,8 @@ async def test_the_dashboard_lists_and_resumes_a_paused_study(tmp_path):
         await bench.approve("m1", "", data_set="m1/rows", accept=PERSONS)
         async with owner(bench.cluster["m1"]) as member:
             await member.data.exclude("rows", column="id", ids=[3])
-            (event,) = await current_events(member, "m1")
-            assert event.title == "A study is paused until you decide"
+            titles = [event.title for event in await current_events(member, "m1")]
+            assert titles == ["A study is paused until you decide", "Retired versions wait to be erased"]
 
         async with dashboard(bench.cluster) as (_, _, browser):
             for path in ("/studies", f"/studies/{study}"):

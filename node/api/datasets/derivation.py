@@ -60,8 +60,11 @@ async def add_derived(
     is_shareable = all(ancestor.grant is None for ancestor in ancestors)
     if not is_shareable:
         session.say(
-            f"{new.name} has another member's rows, so it stays in your vault, and none of this is published. It "
-            "serves only the purpose and the operation of that grant, and stops with it"
+            Message.of(
+                "{name} has another member's rows, so it stays in your vault, and none of this is "
+                "published. It serves only the purpose and the operation of that grant, and stops with it",
+                name=new.name,
+            )
         )
     elif _first_publishes_linkage(vault, new.name, ancestors):
         warning = Message.finding(
@@ -79,7 +82,13 @@ async def add_derived(
     if is_shareable:
         schema = await run_in_thread(lambda: _schema_of(session, derivation, content, nullable))
     if schema.fault:
-        session.say(f"{new.name} gets no schema, because those of its sources cannot be combined. {schema.fault}")
+        session.say(
+            Message.of(
+                "{name} gets no schema, because those of its sources cannot be combined. {fault}",
+                name=new.name,
+                fault=schema.fault,
+            )
+        )
     new = replace(new, schema=schema.reference)
     try:
         # With an origin, only the latest version counts as a duplicate, so a join can return to earlier rows.

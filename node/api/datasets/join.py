@@ -109,7 +109,9 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
     stored = await run_in_thread(lambda: stored_rows(vault, version))
     is_changed = version.number not in earlier or outcome is not None
     if not is_changed and (version.label, version.purpose) != (new.label, new.purpose):
-        session.say(f"{name} keeps its description and its purpose, because its rows have not changed")
+        session.say(
+            Message.of("{name} keeps its description and its purpose, because its rows have not changed", name=name)
+        )
     return Joined(version.number, stored, unmatched, outcome, is_changed)
 
 
@@ -117,9 +119,14 @@ def _require_same_linkage(first: Side, second: Side) -> None:
     """With last month's keys, a left join would leave everybody unmatched."""
     if first.key == second.key == KEY_COLUMN and set(filter(None, first.ids)).isdisjoint(second.ids):
         raise InvalidArgument(
-            f"{first.name} and {second.name} have no {KEY_COLUMN} in common, so their latest versions come from "
-            "different linkages. Wait until both members have stored the result, and fetch the new version. If your "
-            "grant does not cover that version, request access again"
+            Message.of(
+                "{first} and {second} have no {column} in common, so their latest versions come from "
+                "different linkages. Wait until both members have stored the result, and fetch the new "
+                "version. If your grant does not cover that version, request access again",
+                first=first.name,
+                second=second.name,
+                column=KEY_COLUMN,
+            )
         )
 
 

@@ -4,16 +4,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from node.api.data_results import LineageNode, LineageUse
+from node.api.data_results import LineageNode, LineageUpdate, LineageUse
+from node.api.datasets.retired import retired_of
 from node.api.datasets.versions import read_derivations
 from node.api.errors import InvalidArgument
-from node.api.oversight.stopping import locate
+from node.api.oversight.stopping import locate, shown_to
 from node.api.permit_shapes import PermitSummary
 from node.api.permits import Permits
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.derived_schemas import SourceSchemas
 from node.app.consent.datasets.outdated import Derivations
-from node.app.folder.stored_ledger import stored_ledger
+from node.app.consent.entries.shown import Shown
 from node.app.folder.vaults import latest_record, stored_records
 from node.base.messages import Message
 from node.base.types import Digest
@@ -37,12 +38,12 @@ async def read_lineage(session: Session, name: str, number: int | None) -> Linea
             )
         is_related = derivations.lineage.ancestors(data) or derivations.lineage.descendants([data])
         if version is None and (number is not None or not is_related):
-            wanted = data if number is None else f"version {number} of {data}"
+            wanted = data if number is None else Message.of("version {number} of {data}", number=number, data=data)
             raise InvalidArgument(
                 Message.of("{wanted} is not in your vault; to see what is, run: {lepton data list}", wanted=wanted)
             )
-        with stored_ledger(derivations.folder) as state:
-            tree = _Tree(derivations, SourceSchemas(state, derivations.lineage), permits)
+        with shown_to(session) as shown:
+            tree = _Tree(derivations, shown, SourceSchemas(shown.state, derivations.lineage), permits)
             node = tree.downward(data, version)
             node["sources"] = tree.sources(data, _root(version))
         return node
@@ -78,6 +79,7 @@ def stored_version(session: Session, vault: Vault, name: str, number: int | None
 @dataclass(frozen=True, slots=True)
 class _Tree:
     derivations: Derivations
+    shown: Shown
     schemas: SourceSchemas
     permits: Sequence[PermitSummary]
 
@@ -90,6 +92,10 @@ class _Tree:
             node["purpose"] = version.purpose
             node["is_stored"] = True
             node["is_outdated"] = derivations.is_behind(data, version.root)
+            node["is_retired"] = self._is_retired(version.root)
+        if node["is_outdated"]:
+            node["update"] = self._update(data)
+        node["retired"] = retired_of(derivations.folder, self.shown, data)
         node["uses"] = [_use(one) for one in self.permits if data in one["data"] and one["kind"] not in _NOT_USES]
         for child in derivations.lineage.descendants([data]):
             if any(each.is_direct and each.data == data for each in derivations.lineage.ancestors(child)):
@@ -99,20 +105,52 @@ class _Tree:
         return node
 
     def sources(self, data: str, root: Digest) -> list[LineageNode]:
-        """The versions that a version was made from, each with its own."""
+        """The versions that a version was made from, each with its own.
+
+        An opt-out removes its persons from a source and its descendants alike. So a version that is still in use has
+        the rows of the source's replacement, and not those of the retired version that its step once read.
+        """
         derivations = self.derivations
         if (derivation := derivations.lineage.derivation(data, root)) is None:
             return []
         nodes = []
         for source in derivation.sources:
-            node = self._node(source.data, source.root)
-            node["version"] = source.number or None
-            node["purpose"] = source.purpose
             stored = stored_records(derivations.folder, derivations.org, source.data)
-            node["is_stored"] = any(one.root == source.root for one in stored)
-            node["sources"] = self.sources(source.data, source.root)
+            replacement = None if self._is_retired(root) else self._replacement(source.root, stored)
+            source_root = source.root if replacement is None else replacement.root
+            node = self._node(source.data, source_root)
+            node["version"] = source.number or None
+            if replacement is not None:
+                node["replaces"] = node["version"]
+                node["version"] = replacement.number
+            node["purpose"] = source.purpose
+            node["is_stored"] = any(one.root == source_root for one in stored)
+            node["is_retired"] = self._is_retired(source_root)
+            node["sources"] = self.sources(source.data, source_root)
             nodes.append(node)
         return nodes
+
+    def _is_retired(self, root: Digest) -> bool:
+        return self.derivations.lineage.retired_by(root) is not None
+
+    def _replacement(self, root: Digest, stored: Sequence[Version]) -> Version | None:
+        """The usable version that opt-outs have made from a retired one."""
+        if not self._is_retired(root):
+            return None
+        original = self.derivations.lineage.original
+        family = (version for version in stored if original(version.root) == original(root))
+        return next((version for version in family if not self._is_retired(version.root)), None)
+
+    def _update(self, data: str) -> LineageUpdate:
+        derivations = self.derivations
+        involved = sorted({data, *(origin.data for origin in derivations.lineage.origins(data))})
+        linked = [each for each in involved if derivations.is_linked(each) and derivations.is_outdated(each)]
+        proposers = {each: derivations.other_proposer(each) for each in linked}
+        return {
+            "fetches": [each for each in involved if each in derivations.stale_copies],
+            "linkages": [each for each in linked if proposers[each] is None],
+            "waits_for": sorted({org for org in proposers.values() if org is not None}),
+        }
 
     def _node(self, data: str, root: Digest) -> LineageNode:
         derivation = self.derivations.lineage.derivation(data, root)
@@ -121,6 +159,7 @@ class _Tree:
         return {
             "data": data,
             "version": None,
+            "replaces": None,
             "latest_version": None if latest is None else latest.number,
             "purpose": "",
             "schema": None if schema is None else schema.reference,
@@ -128,6 +167,9 @@ class _Tree:
             "is_fetched": data.partition("/")[0] != self.derivations.org,
             "is_stored": False,
             "is_outdated": False,
+            "update": None,
+            "is_retired": False,
+            "retired": [],
             "sources": [],
             "descendants": [],
             "uses": [],

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 
-from node.api.data_results import Joined
+from node.api.data_results import Joined, rebuild_summary
 from node.api.datasets import relinking
 from node.api.datasets.conversion import ConversionOptions, make_conversion
 from node.api.datasets.join import JoinOptions, make_join
@@ -13,7 +13,7 @@ from node.api.datasets.versions import permitted_holders, read_derivations, warn
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.outdated import Derivations
-from node.app.text.units import counted
+from node.app.text.words import word
 from node.base.codec import decode
 from node.base.findings.acceptance import FindingError
 from node.base.messages import Message
@@ -113,7 +113,7 @@ class _Rebuild:
         name = _short(self._session, step.data)
         for source in (_short(self._session, each.data) for each in step.sources):
             if source in self.failures:
-                self.failures.setdefault(name, f"it needs {source}")
+                self.failures.setdefault(name, Message.of("it needs {name}", name=source))
         return name not in self.failures
 
     @contextmanager
@@ -125,9 +125,11 @@ class _Rebuild:
 
 
 def _report(rebuilt: Mapping[str, Joined], failures: Mapping[str, str]) -> str:
-    lines = [f"cannot rebuild {name}: " + reason for name, reason in failures.items()]
+    lines = [
+        Message.of("cannot rebuild {name}: {reason}", name=name, reason=reason) for name, reason in failures.items()
+    ]
     for name, result in rebuilt.items():
-        lines.append(f"Rebuilt {name}, which is at version {result.version} ({counted(result.rows, 'row')}).")
+        lines.append(rebuild_summary(name, result))
     return Message("\n").join(lines)
 
 
@@ -164,7 +166,7 @@ async def _repeat(session: Session, step: Derivation) -> Joined:
     """Repeat a join or a conversion."""
     name = _short(session, step.data)
     sources = [_short(session, source.data) for source in step.sources]
-    session.say(f"rebuilding {name} from {' and '.join(sources)}")
+    session.say(Message.of("rebuilding {name} from {sources}", name=name, sources=Message(word(" and ")).join(sources)))
     vault = await session.vault()
     latest = vault.records.version(name)
     holders = permitted_holders(session, latest).intersection(await session.require_members(()))

@@ -22,6 +22,7 @@ from node.app.consent.datasets.outdated import Derivations
 from node.app.consent.entries.linkages import name_of
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.vaults import latest_record
+from node.app.text.words import word
 from node.base.messages import Message
 from node.base.types import data_owner
 from node.core.permits import Permit
@@ -69,7 +70,9 @@ async def start_linkage(session: Session, data: str) -> str:
         )
     terms, approved = earlier
     if terms.proposer != derivations.org:
-        raise InvalidArgument(f"{terms.proposer} proposed its linkage, so ask that member to repeat it")
+        raise InvalidArgument(
+            Message.of("{org} proposed its linkage, so ask that member to repeat it", org=terms.proposer)
+        )
     source = approved.source
     proposal = _proposal_of(terms)
     choices = Choices(source.data, source.columns, permit.quota, approved.columns, name, source.read_as)
@@ -79,7 +82,14 @@ async def start_linkage(session: Session, data: str) -> str:
     if pending := (await pending_linkages(session)).get(data):
         return pending
     outcome = accepted(await warn_if_slow(session.client.propose_linkage(proposal, options), session.say))
-    session.say(f"proposed linkage {outcome.id[:8]} to {terms.partner}, for a new version of {name}")
+    session.say(
+        Message.of(
+            "proposed linkage {id} to {org}, for a new version of {name}",
+            id=outcome.id[:8],
+            org=terms.partner,
+            name=name,
+        )
+    )
     return outcome.id
 
 
@@ -97,7 +107,7 @@ async def finish_linkage(session: Session, id_: str) -> None:
         await asyncio.sleep(POLL_S)
         linkage = await session.client.query(topics.LINKAGE, linkage=id_)
     if linkage["result"] is not None and linkage["result"]["data_set"] is None:
-        raise InvalidArgument(f"linkage {id_[:8]} left no rows, so it added no version")
+        raise InvalidArgument(Message.of("linkage {id} left no rows, so it added no version", id=id_[:8]))
     session.say(Message(" ").join(result_sentences(linkage)))
 
 
@@ -116,7 +126,10 @@ async def await_partner(session: Session, join: Derivation, copy: str) -> None:
     deadline_s = time.monotonic() + PATIENCE_S
     while await _last_registered_ms(session, copy) < min(proposed_ms, default=0):
         if time.monotonic() > deadline_s:
-            raise InvalidArgument(f"{data_owner(copy)} has not registered the new version of {copy} yet.\n" + _RESUME)
+            raise InvalidArgument(
+                Message.of("{org} has not registered the new version of {data} yet.\n", org=data_owner(copy), data=copy)
+                + _RESUME
+            )
         await asyncio.sleep(POLL_S)
 
 
@@ -125,17 +138,26 @@ async def fetch_latest(session: Session, copy: str) -> None:
     sharing = Sharing(session)
     started = await sharing.fetch(copy)
     if started["state"] != "here":
-        session.say(f"fetching version {started['version']} of {copy}")
+        session.say(Message.of("fetching version {number} of {data}", number=started["version"], data=copy))
     deadline_s = time.monotonic() + PATIENCE_S
     done = started["done"]
     async for download in sharing.until_here(started):
         if download["state"] == "stopped":
-            raise InvalidArgument(f"cannot fetch version {download['version']} of {copy}: {download['why']}")
+            raise InvalidArgument(
+                Message.of(
+                    "cannot fetch version {number} of {data}: {reason}",
+                    number=download["version"],
+                    data=copy,
+                    reason=download["why"],
+                )
+            )
         if download["done"] != done:
             done = download["done"]
             deadline_s = time.monotonic() + PATIENCE_S
         if download["state"] != "here" and time.monotonic() > deadline_s:
-            raise InvalidArgument(f"the download of {copy} waits for {data_owner(copy)}.\n" + _RESUME)
+            raise InvalidArgument(
+                Message.of("the download of {data} waits for {org}.\n", data=copy, org=data_owner(copy)) + _RESUME
+            )
 
 
 async def _last_registered_ms(session: Session, data: str) -> int:
@@ -145,9 +167,11 @@ async def _last_registered_ms(session: Session, data: str) -> int:
 def _why_unfinished(linkage: Linkage) -> str:
     id_ = linkage["id"][:8]
     if linkage["state"] == "proposed":
-        return f"linkage {id_} waits for the approval of {' and '.join(linkage['waiting_for'])}."
+        return Message.of(
+            "linkage {id} waits for the approval of {orgs}.", id=id_, orgs=" and ".join(linkage["waiting_for"])
+        )
     return Message.of(
-        "linkage {id} has no result ({state}). {reason}", id=id_, state=linkage["state"], reason=linkage["reason"]
+        "linkage {id} has no result ({state}). {reason}", id=id_, state=word(linkage["state"]), reason=linkage["reason"]
     )
 
 

@@ -32,9 +32,9 @@ from node.base.messages import Message
 from node.base.types import Digest, data_owner
 from node.edge.vault import Damage, Vault, Version
 
-_STATEMENT: Final = (
-    "Once a grant has ended and your vault has none of its rows, your daemon signs a statement of deletion, which all "
-    "members can read. Delete your exported files and older backups yourself."
+_STATEMENT: Final = Message.of(
+    "Once a grant has ended and your vault has none of its rows, your daemon signs a statement of "
+    "deletion, which all members can read. Delete your exported files and older backups yourself."
 )
 
 
@@ -94,8 +94,11 @@ async def remove_ended(session: Session, name: str, number: int | None) -> Remov
             )
         )
 
-    notes = [f"This deletes version {version.number} of {name_of(session, version)}." for version in versions]
-    words = f"Delete {counted(len(versions), 'version')}? This cannot be undone."
+    notes = [
+        Message.of("This deletes version {number} of {name}.", number=version.number, name=name_of(session, version))
+        for version in versions
+    ]
+    words = Message.of("Delete {versions}? This cannot be undone.", versions=counted(len(versions), "version"))
     session.say(_STATEMENT)
     session.confirm(Question(words=words, notes=tuple(notes)))
     *others, last = [await delete(session, vault, version) for version in versions]
@@ -107,7 +110,7 @@ def _ended_versions(session: Session, data: str) -> list[Version]:
     org = session.settings.org_id
     with stored_ledger(folder) as state:
         if not has_blocks(state):
-            raise InvalidArgument("this member's ledger has not caught up: start its daemon, and try again")
+            raise InvalidArgument(Message.of("this member's ledger has not caught up: start its daemon, and try again"))
         pending = PendingState(org, Digest(bytes(32)), state, WithdrawalFiles(folder))
         return [each.version for each in leftovers(folder, org, pending, now_ms(pending)) if each.source == data]
 
@@ -225,15 +228,27 @@ def _made_from(folder: Folder, vault: Vault, source: Version, names: Sequence[st
 
 
 def _question(session: Session, name: str, selected: Version, derived: Sequence[Version]) -> Question:
-    warning = "This cannot be undone."
+    warning = Message.of("This cannot be undone.")
     if not derived and any(replica["state"] != "dropped" for replica in read_replicas(session, selected)):
-        warning = "It can then be restored only from other members' replicas."
-    also = f" and {counted(len(derived), 'derived version')}" if derived else ""
-    notes = [f"This also deletes version {version.number} of {version.name}." for version in derived]
+        warning = Message.of("It can then be restored only from other members' replicas.")
+    also = Message.of(" and {versions}", versions=counted(len(derived), "derived version")) if derived else ""
+    notes = [
+        Message.of("This also deletes version {number} of {name}.", number=version.number, name=version.name)
+        for version in derived
+    ]
     notes += [use.effect for version in (selected, *derived) for use in _uses(session, version)]
     if selected.received is not None:
         notes.append(_STATEMENT)
-    return Question(words=f"Delete version {selected.number} of {name}{also}? {warning}", notes=tuple(notes))
+    return Question(
+        words=Message.of(
+            "Delete version {number} of {name}{also}? {warning}",
+            number=selected.number,
+            name=name,
+            also=also,
+            warning=warning,
+        ),
+        notes=tuple(notes),
+    )
 
 
 def _remaining_rows(

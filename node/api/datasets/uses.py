@@ -12,6 +12,7 @@ from node.app.consent.lifecycle.withdrawals import Withdrawal
 from node.app.daemon.queries.grants import read_grants
 from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
+from node.app.text.words import word
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader
@@ -40,35 +41,43 @@ def uses_of(state: StateReader, org: OrgId, folder: Folder, data: str, root: Dig
     jobs = view(state, training.CONTRACT)
     for job in filter(None, (training.job(jobs, id_) for id_ in training.job_ids_beginning(jobs, ""))):
         is_read = any(own.org == org and _data_of(folder, job.id, own.data) == root for own in job.approvals)
-        name = f"job {job.id.hex()[:8]} ({job.name})"
+        name = _named("job", job.id, job.name)
         if is_read and job.state is JobState.PROPOSED:
             refusal = Withdrawal(training.CONTRACT, "refuse", encode(training.Refuse(job.id, "")))
-            yield Use(name, f"This member refuses {name}, which ends it.", refusal)
+            yield Use(name, Message.of("This member refuses {name}, which ends it.", name=name), refusal)
         elif is_read and job.active and not job.is_left_out(org):
             leave = Withdrawal(training.CONTRACT, "leave", encode(training.Leave(job.id, "")))
-            yield Use(name, f"This member leaves {name}. Its earlier updates remain in the model.", leave)
+            yield Use(
+                name,
+                Message.of("This member leaves {name}. Its earlier updates remain in the model.", name=name),
+                leave,
+            )
     for study in studies.studies_of(view(state, studies.CONTRACT), org):
         approval = study.approval_of(org)
         if study.state in (StudyState.PROPOSED, StudyState.ACTIVE) and approval is not None:
-            name = f"study {study.id.hex()[:8]} ({study.terms.name})"
+            name = _named("study", study.id, study.terms.name)
             pause = Message.of(
                 "This pauses {name} until an approver runs: {lepton study approve} {id}",
                 name=name,
                 id=study.id.hex()[:8],
             )
             if _data_of(folder, study.id, approval.data) == root:
-                yield Use(name, f"This member answers no more queries in {name}.", pause=pause)
+                yield Use(name, Message.of("This member answers no more queries in {name}.", name=name), pause=pause)
     book = view(state, tasks.NAME)
     for id_ in tasks.active(book):
         task = tasks.task(book, id_)
         if task is not None and root in versions_read(state, task, data):
-            name = f"task {id_.hex()[:8]} ({task.terms.name})"
-            yield Use(name, f"This member runs and releases nothing more for {name}.")
+            name = _named("task", id_, task.terms.name)
+            yield Use(name, Message.of("This member runs and releases nothing more for {name}.", name=name))
     for permit in linkages.unfinished(journal_of(folder).read()):
         if linkages.choices_of(permit).source.root == root:
             short = permit.name.id[:8]
             effect = Message.of("This blocks linkage {id} until you run: {lepton linkage approve} {id}", id=short)
             yield Use(f"linkage {short}", effect)
+
+
+def _named(kind: str, id_: Digest, name: str) -> str:
+    return Message(word(kind), f" {id_.hex()[:8]} ({name})")
 
 
 def _data_of(folder: Folder, id_: Digest, approved: Digest) -> Digest:
@@ -83,12 +92,15 @@ def remaining_uses(
 ) -> Iterator[str]:
     """Notes on what deleting one of the `stored` versions does not end: the others, and the grants of the data set."""
     for other in (version for version in stored if version.number != deleted.number):
-        users = ", ".join(use.name for use in uses_of(state, org, folder, other.data, other.root))
-        command = Message.of(
-            "{lepton data remove} {data} --version {number}", data=shlex.quote(other.data), number=other.number
+        users = Message(", ").join(use.name for use in uses_of(state, org, folder, other.data, other.root))
+        in_use = Message.of(", in use by {users}", users=users) if users else ""
+        yield Message.of(
+            "version {number} stays in your vault{in_use}. To delete it too, run: {lepton data remove} {data} "
+            "--version {number}",
+            number=other.number,
+            in_use=in_use,
+            data=shlex.quote(other.data),
         )
-        in_use = f", in use by {users}" if users else ""
-        yield f"version {other.number} stays in your vault{in_use}. To delete it too, run: " + command
     for grant in read_grants(state, org):
         if grant["data"] == deleted.data and grant["state"] in ("granted", "blocked") and grant["recipient"] != org:
             is_request = grant["operation"] != "any"

@@ -23,11 +23,11 @@ from node.app.text.units import counted
 from node.base.messages import Message
 from node.edge.vault import Vault, Version
 
-_OUTSIDE: Final = (
-    "Backups from before the erasure, your original and extracted files, plain files in your member's data folder, "
-    "saved predictions, temporary lepton-* folders that a killed process has left, and the models, results and outputs "
-    "of jobs and studies, and the finished results of tasks, are not changed. The vault keeps the excluded ids, "
-    "encrypted, to apply them to later versions."
+_OUTSIDE: Final = Message.of(
+    "Backups from before the erasure, your original and extracted files, plain files in your member's "
+    "data folder, saved predictions, temporary lepton-* folders that a killed process has left, and "
+    "the models, results and outputs of jobs and studies, and the finished results of tasks, are not "
+    "changed. The vault keeps the excluded ids, encrypted, to apply them to later versions."
 )
 
 
@@ -52,8 +52,12 @@ async def erase(session: Session, name: str | None) -> Erased:
     kept = _undecided(vault, scope)
     for damage in (damage for damage in damages if damage.data in affected):
         kept.append(
-            f"Version {damage.number} of {name_of(session, damage)} is damaged, and may have excluded persons. To "
-            f"delete it, run: {remove_command(session, damage)}"
+            Message.of(
+                "Version {number} of {name} is damaged, and may have excluded persons. To delete it, run: {command}",
+                number=damage.number,
+                name=name_of(session, damage),
+                command=remove_command(session, damage),
+            )
         )
     versions = _except(versions, staying)
     attachments = (await run_in_thread(lambda: locate(session, affected))).attachments
@@ -71,17 +75,21 @@ async def erase(session: Session, name: str | None) -> Erased:
     for task, paths in inputs.items():
         for path in paths:
             path.unlink(missing_ok=True)
-        session.say(f"deleted the input files of task {task}")
+        session.say(Message.of("deleted the input files of task {id}", id=task))
     for reader in logged:
         await run_in_thread(reader.delete)
-        session.say(f"deleted the logs and unsent results of task {reader.name}")
+        session.say(Message.of("deleted the logs and unsent results of task {id}", id=reader.name))
     kept += running_notes(readers)
     # The opt-out has already ended or paused their uses.
     removed = [replace(await delete(session, vault, version), ended=()) for version in versions]
     for each in (each for each in removed if each.strays.fault):
         kept.append(
-            f"Could not delete the chunks of version {each.version} of {each.name}: {each.strays.fault}. To retry, "
-            "run: lepton data verify"
+            Message.of(
+                "Could not delete the chunks of version {number} of {name}: {fault}. To retry, run: lepton data verify",
+                number=each.version,
+                name=each.name,
+                fault=each.strays.fault,
+            )
         )
     unreachable = await run_in_thread(lambda: tuple(_unreachable(session, vault, affected, retired_in_scope)))
     return Erased(tuple(removed), tuple(kept), (*result_notes(readers), *unreachable))
@@ -136,7 +144,9 @@ async def _replace(session: Session, vault: Vault, name: str) -> list[Finding]:
     with vault.exclusions.locked(name):
         replacements = await run_in_thread(partial(replace_paused, vault, Folder(session.folder), name))
     for number, added in replacements.added.items():
-        session.say(f"version {added.number} of {name} replaces version {number}")
+        session.say(
+            Message.of("version {new} of {name} replaces version {old}", new=added.number, name=name, old=number)
+        )
         await register_replacement(session, vault, added)
     return replacements.remaining
 
@@ -148,12 +158,22 @@ def _question(
     tasks: Collection[str],
     readers: Collection[TaskTraces],
 ) -> Question:
-    notes = [f"This first copies the other persons of version {each.number} of {each.name}." for each in replaceable]
-    notes += [f"This deletes version {each.number} of {name_of(session, each)}." for each in versions]
-    notes += [f"This deletes the input files of task {task}, which has ended." for task in tasks]
-    notes += [f"This deletes the logs and unsent results of task {reader.name}." for reader in readers]
-    what = counted(len(versions), "retired version") if versions else "these files"
-    return Question(words=f"Erase {what}? This cannot be undone.", notes=tuple(notes))
+    notes = [
+        Message.of(
+            "This first copies the other persons of version {number} of {name}.", number=each.number, name=each.name
+        )
+        for each in replaceable
+    ]
+    notes += [
+        Message.of("This deletes version {number} of {name}.", number=each.number, name=name_of(session, each))
+        for each in versions
+    ]
+    notes += [Message.of("This deletes the input files of task {id}, which has ended.", id=task) for task in tasks]
+    notes += [
+        Message.of("This deletes the logs and unsent results of task {id}.", id=reader.name) for reader in readers
+    ]
+    what = counted(len(versions), "retired version") if versions else Message.of("these files")
+    return Question(words=Message.of("Erase {what}? This cannot be undone.", what=what), notes=tuple(notes))
 
 
 def _known(session: Session, vault: Vault, name: str, excluded: Collection[str]) -> str:
@@ -175,12 +195,22 @@ def _unreachable(
     places = locate(session, data_sets)
     for replica in retired_replicas(folder, places):
         yield (
-            f"{replica.holder} still has an encrypted replica of version {replica.number} of "
-            f"{replica.data.partition('/')[2]}. To have it deleted, run: {release_command(replica)}"
+            Message.of(
+                "{org} still has an encrypted replica of version {number} of {name}. To have it deleted, "
+                "run: {command}",
+                org=replica.holder,
+                number=replica.number,
+                name=replica.data.partition("/")[2],
+                command=release_command(replica),
+            )
         )
     for data, orgs in places.holders.items():
         for org in orgs:
-            yield f"{org} may have fetched {data.partition('/')[2]} before the opt-out. Ask it to delete that copy."
+            yield Message.of(
+                "{org} may have fetched {name} before the opt-out. Ask it to delete that copy.",
+                org=org,
+                name=data.partition("/")[2],
+            )
     yield from fetched_sources(folder, vault, places)
     yield from sent_files(places)
     yield from untraced(places)

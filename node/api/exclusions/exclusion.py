@@ -99,7 +99,7 @@ async def _confirm(session: Session, vault: Vault, plan: Plan, names: Sequence[s
     exposed = []
     if plan.stop.fingerprints or any(one.survey.retired for one in plan.prepared.values()):
         exposed = await run_in_thread(lambda: list(exposure(session, places)))
-    words = " ".join([*(question.words for question in questions), "This cannot be undone."])
+    words = Message(" ").join([*(question.words for question in questions), Message.of("This cannot be undone.")])
     notes = [note for question in questions for note in question.notes]
     notes += [*pauses, *(use.effect for use in plan.stop.uses), *exposed]
     session.confirm(Question(words=words, notes=tuple(dict.fromkeys(notes))))
@@ -132,8 +132,12 @@ def _require_not_only_in_descendants(session: Session, vault: Vault, name: str) 
     """The usual error for a removed data set would suggest that its persons are gone."""
     if stored := survivors(session, vault, name):
         raise InvalidArgument(
-            f"nobody was excluded, because the vault has no version of {name}. Its rows are still in "
-            f"{', '.join(stored)}: exclude the persons from those, or remove them"
+            Message.of(
+                "nobody was excluded, because the vault has no version of {name}. Its rows are still in "
+                "{others}: exclude the persons from those, or remove them",
+                name=name,
+                others=", ".join(stored),
+            )
         )
 
 
@@ -142,9 +146,9 @@ async def _read_list(
 ) -> IdList:
     by, *others = sorted({"codes", "labels"} & set(read_as)) or [""]
     if others:
-        raise InvalidArgument("pass either --read-as codes or --read-as labels")
+        raise InvalidArgument(Message.of("pass either --read-as codes or --read-as labels"))
     if not isinstance(ids, Path | str):
-        listed = clean_ids(map(_id_text, ids), "the list")
+        listed = clean_ids(map(_id_text, ids), Message.of("the list"))
     else:
         hints = with_fallback(list(filter(names_encoding, read_as)), fallback_encoding(session.folder))
         listed = await run_in_thread(lambda: read_ids(Path(ids), column, by, session.say, parse_read_as(hints)))

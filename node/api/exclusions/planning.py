@@ -24,6 +24,7 @@ from node.app.consent.exclusions.overlaps import has_column
 from node.app.consent.exclusions.pausing import Suspect, find_suspects, undecided_lists
 from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
 
@@ -167,13 +168,13 @@ class Planner:
             # A linkage matched none of these persons, or they cannot be found.
             return None
         if not self._vault.records.numbers(name):
-            inheritance.stopped[name] = "is not in the vault"
+            inheritance.stopped[name] = Message.of("is not in the vault")
             inheritance.passed[name] = Passed(own.lists, self._vault.exclusions.read(name))
             return None
         try:
             return prepare(self._session, self._vault, name, own.lists[0], own.read_as, own, is_named=False)
         except ExplainedError as error:
-            inheritance.stopped[name] = f"cannot be searched ({error})"
+            inheritance.stopped[name] = Message.of("cannot be searched ({error})", error=error)
             return None
 
 

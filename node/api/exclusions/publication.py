@@ -43,7 +43,9 @@ async def usable_numbers(
     successors = await run_in_thread(lambda: _successors(session, data, numbers, recipient))
     unpublished = {number: each for number, each in successors.items() if each.number is None}
     if unpublished and is_limited:
-        raise InvalidArgument(f"the grant names its versions, so {recipient} must request the replacement")
+        raise InvalidArgument(
+            Message.of("the grant names its versions, so {org} must request the replacement", org=recipient)
+        )
     if unpublished:
         rows = (("data", data), ("replacements of versions", ", ".join(map(str, unpublished))))
         notes = tuple(finding for each in unpublished.values() for finding in each.findings)

@@ -36,8 +36,12 @@ def untraced(places: Whereabouts) -> Iterator[str]:
     """The data sets about which an opt-out cannot decide."""
     for data in places.untraced:
         yield (
-            f"{data} is derived from unknown sources, so it may have these persons too. To see its replicas, run: "
-            f"lepton data show {shlex.quote(data)}"
+            Message.of(
+                "{data} is derived from unknown sources, so it may have these persons too. To see its "
+                "replicas, run: lepton data show {quoted}",
+                data=data,
+                quoted=shlex.quote(data),
+            )
         )
 
 
@@ -55,7 +59,11 @@ def leftovers(session: Session, vault: Vault, places: Whereabouts) -> Iterator[s
         name = data.partition("/")[2]
         for version in paused_versions(folder, vault.records, name):
             if version.root in roots:
-                yield f"{name} has a copy that is no longer used. {_copy_advice(session, version)}"
+                yield Message.of(
+                    "{name} has a copy that is no longer used. {advice}",
+                    name=name,
+                    advice=_copy_advice(session, version),
+                )
     yield from fetched_sources(folder, vault, places)
 
 
@@ -74,9 +82,11 @@ def fetched_sources(folder: Folder, vault: Vault, places: Whereabouts) -> Iterat
 
 def _copy_advice(session: Session, version: Version) -> str:
     """What to do with a retired version that the opt-out has not replaced. It may lack that opt-out's id column."""
-    return (
-        f"To keep its other rows, exclude the persons from {version.name} too, by a column that has their ids. To "
-        f"delete it, run: {remove_command(session, version)}"
+    return Message.of(
+        "To keep its other rows, exclude the persons from {name} too, by a column that has their ids. "
+        "To delete it, run: {command}",
+        name=version.name,
+        command=remove_command(session, version),
     )
 
 

@@ -11,6 +11,7 @@ from node.app.consent.exclusions.replacement import Finding, add_replacement, ex
 from node.app.folder.restores import is_restored, restore_id
 from node.app.folder.settings import Folder
 from node.app.text.units import counted
+from node.app.text.words import word
 from node.base.messages import Message
 from node.base.types import Digest
 from node.edge.vault import Vault
@@ -29,9 +30,9 @@ async def resume(session: Session, name: str, number: int | None) -> None:
     is_decided = bool(overlaps) and was_restored and vault.pauses.is_settled(name, restore_id(folder))
     if was_restored and vault.records.numbers(name) and not is_decided:
         # This ends the pause only for commands. The daemon waits for a new block in any case.
-        missing[restore_id(folder)] = "any change since the backup"
+        missing[restore_id(folder)] = Message.of("any change since the backup")
     if (missing or overlaps) and number is not None:
-        cause = "after a restore" if missing else "by an opt-out from another data set"
+        cause = word("after a restore" if missing else "by an opt-out from another data set")
         raise InvalidArgument(
             Message.of(
                 "all of {name} is paused {cause}. First run: {lepton data resume} {name}", name=name, cause=cause
@@ -52,8 +53,14 @@ async def resume(session: Session, name: str, number: int | None) -> None:
 
 async def _resume_data_set(session: Session, vault: Vault, name: str, missing: Mapping[Digest, str]) -> None:
     descriptions = sorted(missing.values())
-    words = f"Confirm that no exclusion from {name} is missing? If one is, persons who opted out are used again."
-    session.confirm(Question(words=words, notes=tuple(f"The vault lacks {text}." for text in descriptions)))
+    words = Message.of(
+        "Confirm that no exclusion from {name} is missing? If one is, persons who opted out are used again.", name=name
+    )
+    session.confirm(
+        Question(
+            words=words, notes=tuple(Message.of("The vault lacks {missing}.", missing=text) for text in descriptions)
+        )
+    )
     await session.require_record("data-resumed", data=vault.full_name(name), missing=descriptions)
     for change in missing:
         vault.pauses.settle(name, change)
@@ -63,9 +70,11 @@ async def _resume_data_set(session: Session, vault: Vault, name: str, missing: M
 
 async def _resume_overlapping(session: Session, vault: Vault, name: str, overlaps: Mapping[Digest, str]) -> None:
     sources = sorted(set(overlaps.values()))
-    words = (
-        f"Confirm that {name} has none of the persons who were excluded from {' and '.join(sources)}? If it has, "
-        "their data is used again."
+    words = Message.of(
+        "Confirm that {name} has none of the persons who were excluded from {sources}? If it has, "
+        "their data is used again.",
+        name=name,
+        sources=Message(word(" and ")).join(sources),
     )
     session.confirm(Question(words=words))
     await session.require_record("data-resumed", data=vault.full_name(name), excluded_from=sources)
@@ -79,7 +88,11 @@ async def _resume_versions(session: Session, vault: Vault, name: str, number: in
     chosen = [version for version in paused if number in (None, version.number)]
     if not chosen:
         numbers = ", ".join(str(version.number) for version in paused)
-        raise InvalidArgument(f"version {number} of {name} is not paused (paused: {numbers})")
+        raise InvalidArgument(
+            Message.of(
+                "version {number} of {name} is not paused (paused: {paused})", number=number, name=name, paused=numbers
+            )
+        )
     findings, refusals = [], []
     for version in chosen:
         finding = await run_in_thread(partial(examine, vault, folder, version))
@@ -92,22 +105,32 @@ async def _resume_versions(session: Session, vault: Vault, name: str, number: in
     for refusal in refusals:
         session.say(refusal)
 
-    words = (
-        f"Resume {counted(len(findings), 'version')} of {name}? If an excluded person is in the remaining rows, their "
-        "data is used again."
+    words = Message.of(
+        "Resume {versions} of {name}? If an excluded person is in the remaining rows, their data is used again.",
+        versions=counted(len(findings), "version"),
+        name=name,
     )
     session.confirm(Question(words=words, notes=tuple(map(_effect, findings))))
     resumed = [finding.version.number for finding in findings]
     await session.require_record("data-resumed", data=vault.full_name(name), versions=resumed)
     for finding in findings:
         added = await run_in_thread(partial(add_replacement, vault, folder, finding))
-        session.say(f"version {added.number} of {name} replaces version {finding.version.number}")
+        session.say(
+            Message.of(
+                "version {new} of {name} replaces version {old}",
+                new=added.number,
+                name=name,
+                old=finding.version.number,
+            )
+        )
         await register_replacement(session, vault, added)
 
 
 def _effect(finding: Finding) -> str:
     rows = 0 if finding.matches is None else int(finding.matches.is_listed.sum())
-    effect = f"This replaces version {finding.version.number}, and removes {counted(rows, 'row')}."
+    effect = Message.of(
+        "This replaces version {number}, and removes {rows}.", number=finding.version.number, rows=counted(rows, "row")
+    )
     if not finding.doubt:
         return effect
-    return f"{effect} It was paused because {finding.doubt}."
+    return Message.of("{effect} It was paused because {reason}.", effect=effect, reason=finding.doubt)

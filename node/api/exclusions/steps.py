@@ -113,19 +113,38 @@ async def describe(say: Callable[[str], None], vault: Vault, exclusion: Exclusio
     repeated = len(given.ids) - len(new)
     for note in (*(matches.notes if matches else ()), *_unmatched_notes(exclusion.unmatched, repeated)):
         say(note)
-    words = f"Exclude {counted(len(new), 'id')} from {latest.name}, which removes {counted(exclusion.rows, 'row')}?"
+    words = Message.of(
+        "Exclude {ids} from {name}, which removes {rows}?",
+        ids=counted(len(new), "id"),
+        name=latest.name,
+        rows=counted(exclusion.rows, "row"),
+    )
     effects = [use.effect for use in exclusion.uses]
     if exclusion.rows and exclusion.registered:
-        effects.append("All members see that there is a new version.")
+        effects.append(Message.of("All members see that there is a new version."))
     if len(exclusion.unmatched) == len(given.ids):
         warning = await run_in_thread(lambda: _no_match_warning(vault, latest, given.column, new, exclusion.after))
         say(warning)
-        words = f"No id matches column {given.column}. {words}"
+        words = Message.of("No id matches column {column}. {question}", column=given.column, question=words)
         effects.insert(0, warning)
     for number, rows in sorted(exclusion.survey.earlier_rows.items()):
-        effects.append(f"This also removes {counted(rows, 'row')} from version {number} of {latest.name}.")
+        effects.append(
+            Message.of(
+                "This also removes {rows} from version {number} of {name}.",
+                rows=counted(rows, "row"),
+                number=number,
+                name=latest.name,
+            )
+        )
     for number, error in sorted(exclusion.survey.unsearchable.items()):
-        effects.append(f"This pauses version {number} of {latest.name}, which cannot be searched: {error}")
+        effects.append(
+            Message.of(
+                "This pauses version {number} of {name}, which cannot be searched: {error}",
+                number=number,
+                name=latest.name,
+                error=error,
+            )
+        )
     if exclusion.missing:
         warning = _pause_warning(latest.name, exclusion.missing.values())
         say(warning)
@@ -163,7 +182,7 @@ async def finish(session: Session, vault: Vault, exclusion: Exclusion, replaceme
     if version.copy_of is not None or vault.exclusions.retired_by(version.root):
         return result
     if version.kind != latest.kind:
-        session.say(f"version {version.number} is a Parquet file, with the same values")
+        session.say(Message.of("version {number} is a Parquet file, with the same values", number=version.number))
     outcome = await _publish(session, vault, version, registered) if registered else None
     is_pending = bool(registered) and outcome is None and all(entry.commitment != version.root for entry in registered)
     if not registered and not version.transaction and any(one.transaction for one in vault.records.look(name)[0]):
@@ -217,7 +236,7 @@ def _settle_repeated(
     """End the pause, unless the trail shows that ids are still missing. The ledger cannot show that."""
     for change in set(missing) - {entry.line for entry in lost_exclusions(vault, name, recorded)}:
         vault.pauses.settle(name, change)
-    session.say(vault.pauses.why_paused(name) or f"{name} is no longer paused")
+    session.say(vault.pauses.why_paused(name) or Message.of("{name} is no longer paused", name=name))
 
 
 def latest_version(vault: Vault, name: str) -> Version:
@@ -253,9 +272,12 @@ def _require_choice_of_rows(vault: Vault, latest: Version, column: str, read_as:
     rows = open_rows(source, columns=[column], texts={column: ()}, only=True, read_as=parse_read_as(read_as))
     if any(Message(note).code == HIDDEN_ROWS for note in rows.notes):
         raise InvalidArgument(
-            f"the workbook {latest.name} hides some rows, so nothing was excluded yet. If your approvals read only the "
-            "visible rows, repeat this with --read-as visible-rows, even for a person whose row is hidden. Otherwise, "
-            "pass --read-as all-rows"
+            Message.of(
+                "the workbook {name} hides some rows, so nothing was excluded yet. If your approvals read "
+                "only the visible rows, repeat this with --read-as visible-rows, even for a person whose "
+                "row is hidden. Otherwise, pass --read-as all-rows",
+                name=latest.name,
+            )
         )
 
 
@@ -309,7 +331,7 @@ def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:
             ids=", ".join(map(repr, unmatched)),
         )
     if repeated:
-        yield f"already excluded: {counted(repeated, 'id')}"
+        yield Message.of("already excluded: {ids}", ids=counted(repeated, "id"))
 
 
 def _stop_uses(vault: Vault, folder: Folder, exclusion: Exclusion) -> None:

@@ -10,6 +10,7 @@ from node.app.consent.datasets.exclusions import copies_of, identities_of
 from node.app.consent.datasets.lineage import lineage_of, record_exclusion
 from node.app.consent.datasets.replaced import unreplaced_versions
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.types import Digest
 from node.edge.vault import Vault
 from node.edge.vault.originals import Identity
@@ -52,7 +53,14 @@ def plan_stop(
     for name in sorted({each.name for each in stopped}):
         for version in unreplaced_versions(folder, vault.records, name):
             if reason := reasons.get(name) or versions.get(version.root):
-                notes.append(f"{name} {reason}, so its version {version.number} is paused")
+                notes.append(
+                    Message.of(
+                        "{name} {reason}, so its version {number} is paused",
+                        name=name,
+                        reason=reason,
+                        number=version.number,
+                    )
+                )
     return StoppedVersions(reasons, fingerprints, tables, uses_of_all(session, vault, fingerprints), notes)
 
 
@@ -76,5 +84,5 @@ def _derived_from_copies(
             continue
         for ancestor in lineage.ancestors_at(version.data, version.copy_of or version.root):
             if ancestor.root in retired and ancestor.root in copies:
-                versions[version.root] = f"is derived from the copy {copies[ancestor.root]}"
+                versions[version.root] = Message.of("is derived from the copy {name}", name=copies[ancestor.root])
     return versions

@@ -49,11 +49,14 @@ class Choices:
         id_columns = _own_columns(_listed(self.id_columns), linkage["fields"])
         if (permit := linkage["permit"]) is None:
             if not self.data_set:
-                raise InvalidArgument("name your data set with --dataset")
+                raise InvalidArgument(Message.of("name your data set with --dataset"))
             if self.ids_max is None:
                 raise InvalidArgument(
-                    f"pass --ids-max: how many ids {linkage['proposer']} may test against yours. Ask for the size of "
-                    "its list, and allow twice that, so that one interrupted attempt can be repeated"
+                    Message.of(
+                        "pass --ids-max: how many ids {org} may test against yours. Ask for the size of "
+                        "its list, and allow twice that, so that one interrupted attempt can be repeated",
+                        org=linkage["proposer"],
+                    )
                 )
             labels = [field["label"] for field in linkage["fields"]]
             return replace(self, id_columns=id_columns or labels)
@@ -78,7 +81,7 @@ def parse_purpose(purpose: str) -> str:
 async def proposed_fields(session: Session, data_set: str, id_columns: Sequence[str]) -> list[LinkageField]:
     """Parse each `COLUMN:KIND`, or `COLUMN`, whose kind follows its type. Raises `InvalidArgument` if there is none."""
     if not id_columns:
-        raise InvalidArgument("name the column that identifies a person with --id")
+        raise InvalidArgument(Message.of("name the column that identifies a person with --id"))
     data = session.full_name(data_set).partition("@")[0]
     versions = await run_in_thread(lambda: stored_records(Folder(session.folder), session.settings.org_id, data))
     columns = versions[-1].columns if versions else ()
@@ -102,9 +105,9 @@ async def reviewed_options(
     is_proposer = linkage is None or linkage["proposer"] == session.settings.org
     peer = terms["partner"] if linkage is None or is_proposer else linkage["proposer"]
     if choices.ids_max is not None and not 1 <= choices.ids_max <= QUOTA_MAX:
-        raise InvalidArgument(f"--ids-max must be between 1 and {QUOTA_MAX:,}")
+        raise InvalidArgument(Message.of("--ids-max must be between 1 and {limit:,}", limit=QUOTA_MAX))
     if choices.columns and terms["purpose"] != "match":
-        raise InvalidArgument("--columns applies only to a linkage for match")
+        raise InvalidArgument(Message.of("--columns applies only to a linkage for match"))
     options: LinkageOptions = {
         "data_set": session.full_name(choices.data_set),
         "id_columns": [*choices.id_columns],
@@ -117,7 +120,11 @@ async def reviewed_options(
     if stores_data_set(terms["purpose"], is_proposer=is_proposer):
         options["name"] = await _new_name(session, terms["purpose"], peer, linkage, choices)
     elif choices.name:
-        raise InvalidArgument(f"--name does not apply, because a linkage for {terms['purpose']} gives you no data set")
+        raise InvalidArgument(
+            Message.of(
+                "--name does not apply, because a linkage for {purpose} gives you no data set", purpose=terms["purpose"]
+            )
+        )
     review = await session.client.review_linkage(terms if linkage is None else bytes.fromhex(linkage["id"]), options)
     options["data_set"] = f"{review['data_set']}@{review['version']}"
     if choices.ids_max is None:
@@ -197,7 +204,7 @@ def _require_one_column(text: str, names: Sequence[str]) -> None:
     parts = [part.strip() for part in text.split(",")]
     if not is_column(text) and any(map(is_column, parts)):
         options = " ".join(f"--id {shlex.quote(part)}" for part in parts if part)
-        raise InvalidArgument(f"--id takes one column, so repeat it for each: {options}")
+        raise InvalidArgument(Message.of("--id takes one column, so repeat it for each: {options}", options=options))
 
 
 def _default_kind(name: str, columns: Sequence[Column]) -> str:
@@ -215,11 +222,13 @@ def _own_columns(id_columns: Sequence[str], fields: Sequence[LinkageField]) -> l
         return []
     if len(id_columns) != len(fields):
         labels = ", ".join(field["label"] for field in fields)
-        raise InvalidArgument(f"pass one --id for each of these, in this order: {labels}")
+        raise InvalidArgument(Message.of("pass one --id for each of these, in this order: {labels}", labels=labels))
     columns = []
     for (column, kind), field in zip(map(_split, id_columns), fields, strict=True):
         if kind not in ("", field["kind"]):
-            raise InvalidArgument(f"the proposer has fixed {field['label']} as {field['kind']}: omit :{kind}")
+            raise InvalidArgument(
+                Message.of("the proposer has fixed {label} as {kind}: omit :{kind}", label=field["label"], kind=kind)
+            )
         columns.append(column)
     return columns
 

@@ -3,6 +3,11 @@
 from node.base.messages import Message
 from node.edge.rpc.linkage_shapes import Linkage
 
+_OUTDATED = Message.note(
+    "linkage-counts-outdated",
+    "These counts are from before an opt-out, so they may include persons whom you have since excluded.",
+)
+
 
 def result_sentences(linkage: Linkage) -> list[str]:
     """What this member has learned; empty until the linkage is done."""
@@ -14,9 +19,12 @@ def result_sentences(linkage: Linkage) -> list[str]:
         ids=result["ids"],
         peer_ids=result["peer_ids"],
     )
+    outdated = [_OUTDATED] if result.get("is_outdated") else []
     if result["shared"] is None:
-        return [sizes, Message.note("linkage-result-hidden", "Only {org} learns the result.", org=linkage["proposer"])]
-    sentences = [Message.note("linkage-shared", "Shared persons: {shared:,}.", shared=result["shared"]), sizes]
+        hidden = Message.note("linkage-result-hidden", "Only {org} learns the result.", org=linkage["proposer"])
+        return [sizes, *outdated, hidden]
+    shared = Message.note("linkage-shared", "Shared persons: {shared:,}.", shared=result["shared"])
+    sentences = [shared, *outdated, sizes]
     if (result["version"] or 0) > 1:
         sentences.append(
             Message.note(

@@ -4,13 +4,14 @@ import csv
 import io
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, reduce
 from itertools import islice
 from pathlib import PurePosixPath
 from typing import Any, Final, TypedDict
 
+from node.api.oversight.permit_titles import described_title
 from node.app.admin.audit_report import Record
 from node.app.consent.datasets.data_import import without_fingerprint
 from node.app.consent.datasets.whereabouts import copied_to
@@ -19,6 +20,8 @@ from node.app.folder.data_links import IMPORT_FOLDER
 from node.app.folder.settings import Folder
 from node.app.text.query_text import query_text
 from node.app.text.timestamps import iso
+from node.app.text.words import word
+from node.base.messages import Message, plain
 from node.base.table_formats import table_stem
 from node.base.text import is_text
 from node.base.types import OrgId
@@ -136,12 +139,11 @@ class Filter:
 
     def matches(self, record: Record) -> bool:
         """A person matches what they did, asked for or approved, and changes to their account."""
-        fields = record.fields
         if record.time_ms < self.since_ms or (self.until_ms is not None and record.time_ms >= self.until_ms):
             return False
         if self.person and not self.names_person(record):
             return False
-        if self.org not in ("", self.own, fields.get("org"), *(name.partition("/")[0] for name in record.data)):
+        if self.org not in ("", self.own) and not self.names_org(record):
             return False
         return not self.data or self.names_data(record)
 
@@ -163,6 +165,10 @@ class Filter:
             names = (record.person, *record.approved_by, fields.get("user", ""))
         return self.person.casefold() in {str(name).removesuffix(" (on the server)").casefold() for name in names}
 
+    def names_org(self, record: Record) -> bool:
+        """Whether `org` has asked for it, received it, or owns its data."""
+        return self.org in (record.fields.get("org"), *(name.partition("/")[0] for name in record.data))
+
     def names_data(self, record: Record) -> bool:
         """Whether the record is about `data` or a descendant. `data` may be the name of an imported file."""
         return any(name in self.descendants or _is_named(name, self.data, self.own) for name in record.data)
@@ -180,17 +186,10 @@ def entry_of(record: Record) -> AuditEntry:
     fields = record.fields
     if "question" in fields:
         fields = {**fields, "question": _question(str(fields["question"]))}
-    ids = [f"{kind} {str(fields[kind])[:8]}" for kind in _SUBJECTS if fields.get(kind)]
-    subject = " in ".join(ids) + (f" ({fields['name']})" if ids and "name" in fields else str(fields.get("name", "")))
-    subject += f", as {str(fields['format']).upper()}" if "format" in fields else ""
     wording = _DOWNLOADS.get(str(fields.get("action"))) if record.event == "downloaded" else _WORDING.get(record.event)
     if record.event == "study-proposed" and fields.get("amends"):
         wording = "Amendment proposed"
-    details = (
-        f"{_LABELS.get(name, name.replace('_', ' '))}: {_text(value)}"
-        for name, value in fields.items()
-        if name not in _HIDDEN and value not in (None, "", [])
-    )
+    details = (f"{label}: {text}" for label, text in detail_rows(fields))
     return {
         "time": iso(record.time_ms),
         "event": record.event,
@@ -201,12 +200,36 @@ def entry_of(record: Record) -> AuditEntry:
         "via": record.via,
         "org": _text(fields.get("org") or ""),
         "approved_by": list(dict.fromkeys(record.approved_by)),
-        "subject": subject,
+        "subject": plain(subject_text(fields)),
         "outcome": record.outcome,
         "details": "; ".join(details),
         "source": record.source,
         "fields": {name: value for name, value in fields.items() if name not in ("ref", "attempt")},
     }
+
+
+def subject_text(fields: Mapping[str, Any]) -> str:
+    """What an entry with these fields is about, such as `query 2610c737 in study 710872dc (Heart)`."""
+    ids = [Message(word(kind), f" {str(fields[kind])[:8]}") for kind in _SUBJECTS if fields.get(kind)]
+    # An entry about a permit has its title as the name.
+    name = described_title(str(fields.get("name", "")), str(fields.get("kind")))
+    subject = name
+    if ids:
+        subject = reduce(_within, ids[1:], str(ids[0]))
+        if "name" in fields:
+            subject = Message(subject, " (", name, ")")
+    if "format" in fields:
+        return Message.of("{subject}, as {format}", subject=subject, format=str(fields["format"]).upper())
+    return subject
+
+
+def detail_rows(fields: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """The labels and texts of the fields that an entry shows only among its details."""
+    return [
+        (_LABELS.get(name, name.replace("_", " ")), _text(value))
+        for name, value in fields.items()
+        if name not in _HIDDEN and value not in (None, "", [])
+    ]
 
 
 def as_csv(entries: Iterable[AuditEntry]) -> Iterator[bytes]:
@@ -244,6 +267,10 @@ def _question(text: str) -> str:
         return query_text(json.loads(text))
     except ValueError:
         return text
+
+
+def _within(part: str, whole: str) -> str:
+    return Message.of("{part} in {whole}", part=part, whole=whole)
 
 
 def _text(value: object) -> str:

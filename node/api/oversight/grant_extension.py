@@ -22,14 +22,22 @@ def review_extension(shown: Shown, grant: Permit, number: int | None) -> tuple[i
         return None
     number = list(registered)[-1] if number is None else number
     if number not in registered:
-        raise InvalidArgument(f"version {number} of {basis.data} is not in your vault; choose another")
+        raise InvalidArgument(
+            Message.of(
+                "version {number} of {data} is not in your vault; choose another", number=number, data=basis.data
+            )
+        )
     version = registered[number]
     if is_covered(shown, grant, number, version):
         return None
     terms = permitted_terms(shown.journal, grant)
     if not terms.covers(number):
         raise InvalidArgument(
-            f"the grant's terms on the ledger rule out version {number}, so {basis.recipient} must request it"
+            Message.of(
+                "the grant's terms on the ledger rule out version {number}, so {org} must request it",
+                number=number,
+                org=basis.recipient,
+            )
         )
     if terms.unlisted(column.name for column in version.columns):
         raise InvalidArgument(

@@ -25,10 +25,12 @@ def accept_findings(session: Session, permit_id: str) -> Outcome:
     name = Name.of(Kind.JOB, job)
     permit = journal.read().permit(name)
     if permit is None:
-        raise InvalidArgument(f"{permit_id[:12]} is not the permit of a training job that is in force")
+        raise InvalidArgument(
+            Message.of("{id} is not the permit of a training job that is in force", id=permit_id[:12])
+        )
     findings = holding_findings(journal.read(), job)
     if not findings and not ACCEPTED.get():
-        raise InvalidArgument(f"no finding holds back the updates of job {permit_id[:12]}")
+        raise InvalidArgument(Message.of("no finding holds back the updates of job {id}", id=permit_id[:12]))
     require_accepted(findings)
     sign_off = SignOff(folder, session.settings.approvals.people)
     title = Message.of("findings of {job}", job=titled("job", job, permit.title))

@@ -7,6 +7,7 @@ from typing import Final
 from node.api.errors import InvalidArgument
 from node.api.oversight.permit_notes import consequences
 from node.api.oversight.permit_text import Row, limits_text, one_line, summary_of, summary_rows, term_rows
+from node.api.oversight.permit_titles import described_label
 from node.api.oversight.signing_off import sign
 from node.api.session import Question
 from node.app.consent.entries.scopes import covered_columns, scopes_of
@@ -20,6 +21,7 @@ from node.app.folder.first_approvals import Decision
 from node.app.folder.settings import Folder
 from node.app.text.grant_text import OUTSIDE_AGREEMENT
 from node.app.text.timestamps import iso
+from node.app.text.words import word
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.messages import Message, edited
@@ -29,11 +31,17 @@ from node.edge.rpc import Outcome
 from node.edge.rpc.actor import caller
 
 _ADVICE: Final = {
-    Kind.MEMBER: "Call that member, and compare these keys with its output of `lepton card`. Their holder gets "
-    "everything that your permits allow that member.",
-    Kind.AUTOMATIC: "Your access rules will grant this member's requests for the data set without a person.",
+    Kind.MEMBER: Message.of(
+        "Call that member, and compare these keys with its output of `lepton card`. Their holder gets "
+        "everything that your permits allow that member."
+    ),
+    Kind.AUTOMATIC: Message.of(
+        "Your access rules will grant this member's requests for the data set without a person."
+    ),
 }
-_OTHER_ADVICE: Final = "Other members can forge this record. Confirm it only if your organisation has decided it."
+_OTHER_ADVICE: Final = Message.of(
+    "Other members can forge this record. Confirm it only if your organisation has decided it."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +59,7 @@ class Confirmation:
     def question(self) -> Question:
         """The dashboard binds an answer to the question's text, so that includes the digest of the entries."""
         rows = (*self.decision.terms, ("digest", self.decision.content))
-        notes = (*(f"{label}: {text}" for label, text in rows), *self.findings)
+        notes = (*(Message(described_label(label), ": ", text) for label, text in rows), *self.findings)
         return Question(words="Confirm this permit?", notes=notes)
 
     def store(self, folder: Folder, people: int) -> Outcome:
@@ -103,8 +111,10 @@ def prepare(
     rows = _rows(reach, permit)
     extension: list[Row] = []
     if version is not None:
-        later = "" if reviews[0].scope.last is not None else ", and later ones with no further column"
-        extension.append(("extension", f"It will also cover version {version}{later}."))
+        later = "" if reviews[0].scope.last is not None else word(", and later ones with no further column")
+        extension.append(
+            ("extension", Message.of("It will also cover version {number}{later}.", number=version, later=later))
+        )
         scopes = scopes_of(journal, permit.name, reviews[0].data)
         # The columns of an extension to one other version are new to this one.
         known = covered_columns(scope for scope in scopes if scope.last is None)
@@ -113,7 +123,7 @@ def prepare(
         if further:
             extension.append(("further columns", one_line(", ".join(further))))
     rows += extension
-    rows += [(f"columns of {review.data}", one_line(review.columns_text)) for review in reviews]
+    rows += [(f"columns of {review.data}", edited(review.columns_text, one_line)) for review in reviews]
     brought = {entry.name: entry for entry in entries if isinstance(entry, Permit)}
     for name in permit.requires:
         required = brought.get(name) or journal.permit(name)
@@ -131,9 +141,25 @@ def prepare(
         rows.append(("replaces", limits_text(summary_of(reach, Item(own, "active")))))
     if permit.name.kind is Kind.MEMBER and (pinned := journal.last(permit.name)) is not None:
         keys = dict(term_rows(pinned))
-        rows.append(("last accepted", f"organisation key {keys['organisation key']}, sequence {keys['sequence']}"))
+        rows.append(
+            (
+                "last accepted",
+                Message.of(
+                    "organisation key {key}, sequence {sequence}",
+                    key=keys["organisation key"],
+                    sequence=keys["sequence"],
+                ),
+            )
+        )
     if (stop := stop_of(journal, permit.name)) is not None:
-        rows.append(("earlier stop", f"This undoes the stop of {iso(stop.time_ms)} ({one_line(stop.reason)})."))
+        rows.append(
+            (
+                "earlier stop",
+                Message.of(
+                    "This undoes the stop of {time} ({reason}).", time=iso(stop.time_ms), reason=one_line(stop.reason)
+                ),
+            )
+        )
     if any(isinstance(entry, Release) and OutsideSlot.parse(entry.slot) for entry in entries):
         rows.append(("exception", OUTSIDE_AGREEMENT))
     notes = tuple(edited(note, one_line) for note in consequences(journal, permit, claims))
@@ -146,7 +172,7 @@ def prepare(
         kind="permit", subject=permit.name.id, title=title, terms=tuple(rows), content=content, arguments=arguments
     )
     findings = tuple(finding for review in reviews for finding in review.findings)
-    notes += tuple(f"{label.capitalize()}: {text}" for label, text in extension)
+    notes += tuple(Message(word(label.capitalize()), ": ", text) for label, text in extension)
     return Confirmation(permit, entries, decision, notes, findings)
 
 

@@ -13,8 +13,9 @@ from node.app.consent.lifecycle.overview import Item, label_of
 from node.app.consent.lifecycle.reach import Reach, involved
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder, read_settings
+from node.app.text.words import word
 from node.base.codec import decode
-from node.base.messages import Message
+from node.base.messages import Message, fitted
 from node.base.types import OrgId
 from node.core.permits import Journal, Kind, Name, Permit, Refusal
 from node.core.permits.status import USABLE
@@ -147,7 +148,8 @@ def _data_note(reach: Reach, permit: Permit) -> str:
             "{lepton study approve} {id}",
             id=permit.name.id[:12],
         )
-    return Message.note("permit-blocked", "It is blocked, because {reason}.", reason=status.reason.removesuffix("."))
+    reason = fitted(status.reason, status.reason.removesuffix("."))
+    return Message.note("permit-blocked", "It is blocked, because {reason}.", reason=reason)
 
 
 def consequences(journal: Journal, permit: Permit, claims: Sequence[Permit]) -> Iterator[str]:
@@ -212,7 +214,7 @@ def _explanation(reach: Reach, permit: Permit, org: OrgId, refusal: Refusal) -> 
                 data=data,
             )
         case _:
-            return Message.note("permit-blocked", "It is blocked, because {reason}.", reason=refusal.value)
+            return Message.note("permit-blocked", "It is blocked, because {reason}.", reason=word(refusal.value))
 
 
 def _remaining_terms(journal: Journal, grant: Permit) -> access.GrantTerms:

@@ -6,6 +6,7 @@ from functools import lru_cache
 from typing import Final
 
 from node.api.oversight.permit_notes import data_notes, held_back, notes_of
+from node.api.oversight.permit_titles import described_title
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
 from node.app.consent.entries.acceptances import accepted_for
 from node.app.consent.entries.approvals import option_rows
@@ -17,7 +18,8 @@ from node.app.consent.lifecycle.reach import Reach
 from node.app.text.budgets import DELTA_MAX, DELTA_MIN
 from node.app.text.keep_until import day_before
 from node.app.text.timestamps import until_text
-from node.base.messages import edited
+from node.app.text.words import word, words
+from node.base.messages import Message, edited
 from node.base.ml.accounting import DEFAULT_DELTA, epsilon_of
 from node.base.text import is_text
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
@@ -28,6 +30,8 @@ Row = tuple[str, str]
 
 RELEASES_MAX: Final = 100
 CACHED_MAX: Final = 4_096
+_FIXED_TERMS: Final = ("effect", "stopping it", "otherwise", "from height", "options", "runs on")
+_WORD_LISTS: Final = ("operations", "answers automatically")
 
 
 def one_line(text: str) -> str:
@@ -92,23 +96,33 @@ def limits_text(permit: PermitSummary) -> str:
     """Such as `3 of 200 queries; ε = 1.2 of 8 per row (δ = 1e-05)`."""
     parts = []
     if permit["quota"] is not None:
-        counted = "ids" if permit["kind"] in ("linkage", "repeat") else "queries"
-        parts.append(f"{permit['used']:,} of {permit['quota']:,} {counted}")
+        if permit["kind"] in ("linkage", "repeat"):
+            parts.append(Message.of("{used:,} of {quota:,} ids", used=permit["used"], quota=permit["quota"]))
+        else:
+            parts.append(Message.of("{used:,} of {quota:,} queries", used=permit["used"], quota=permit["quota"]))
     if permit["epsilon"] is not None:
-        spent = f"ε = {permit['spent_epsilon']:.4g} of {permit['epsilon']:.4g}"
-        parts.append(f"{spent} per {permit['unit'] or 'row'} (δ = {permit['delta']:g})")
-    return "; ".join(parts)
+        spending = Message.of(
+            "ε = {spent:.4g} of {limit:.4g} per {unit} (δ = {delta:g})",
+            spent=permit["spent_epsilon"],
+            limit=permit["epsilon"],
+            unit=permit["unit"] or word("row"),
+            delta=permit["delta"],
+        )
+        parts.append(spending)
+    return Message("; ").join(parts)
 
 
 def recipients_text(permit: PermitSummary) -> str:
     """Marks those that get nothing now."""
-    return ", ".join(f"{org} (blocked)" if org in permit["blocked"] else org for org in permit["recipients"])
+    return Message(", ").join(
+        Message.of("{org} (blocked)", org=org) if org in permit["blocked"] else org for org in permit["recipients"]
+    )
 
 
 def summary_rows(permit: PermitSummary) -> list[Row]:
     """What a permit allows, as labels and texts."""
     rows = [
-        (permit["kind"], permit["title"]),
+        (permit["kind"], described_title(permit["title"], permit["kind"])),
         ("data", ", ".join(permit["data"])),
         ("recipients", recipients_text(permit)),
         ("expires", expiry_text(permit)),
@@ -123,7 +137,7 @@ def term_rows(permit: Permit) -> list[Row]:
     rows = option_rows(permit)
     if permit.terms:
         rows += KINDS[permit.name.kind].term_rows(permit)
-    return [(label, one_line(text)) for label, text in rows if text]
+    return [(label, edited(_described(label, text), one_line)) for label, text in rows if text]
 
 
 def expiry_text(permit: PermitSummary) -> str:
@@ -134,6 +148,15 @@ def expiry_text(permit: PermitSummary) -> str:
         # A study expires at the midnight after the date in its file.
         return day_before(expires_ms)
     return until_text(expires_ms)
+
+
+def _described(label: str, text: str) -> str:
+    """Marks the terms that are Lepton's own words."""
+    if isinstance(text, Message):
+        return text
+    if label in _WORD_LISTS:
+        return words(text.split(", "))
+    return word(text) if label in _FIXED_TERMS else text
 
 
 def _effective(journal: Journal, item: Item) -> Permit:
@@ -152,13 +175,21 @@ def _scope_rows(journal: Journal, permit: Permit) -> Iterator[Row]:
     if extensions and not permit.family:
         yield "columns at first", _columns_text(scopes[0])
     for number, scope in enumerate(extensions, start=1):
-        later = ", and later ones" if scope.last is None else ""
-        yield f"extension {number}", f"version {scope.first} in your vault{later}, with: {_columns_text(scope)}"
+        later = word(", and later ones") if scope.last is None else ""
+        yield (
+            f"extension {number}",
+            Message.of(
+                "version {number} in your vault{later}, with: {columns}",
+                number=scope.first,
+                later=later,
+                columns=_columns_text(scope),
+            ),
+        )
 
 
 def _columns_text(scope: Scope) -> str:
     if scope.columns is None:
-        return "those of the named versions"
+        return Message.of("those of the named versions")
     return one_line(", ".join(scope.columns or ["none"]))
 
 
@@ -215,13 +246,13 @@ def _cost(release: Release, permit: Permit) -> int:
 def _description(release: Release) -> str:
     if (slot := parse_slot(release.slot)) is None:
         return release.slot
-    return slot.describe("query" if release.permit.kind is Kind.STUDY else "job")
+    return slot.describe(word("query" if release.permit.kind is Kind.STUDY else "job"))
 
 
 def _release(release: Release, permit: Permit) -> PermitRelease:
     cost = _cost(release, permit)
     epsilon = _epsilon(cost, _delta(permit)) if cost else None
-    what = one_line(_description(release))
+    what = edited(_description(release), one_line)
     return {"what": what, "slot": one_line(release.slot), "time_ms": release.time_ms, "epsilon": epsilon}
 
 

@@ -7,6 +7,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Question, Session
 from node.api.shapes import Purge
 from node.app.text.units import counted
+from node.app.text.words import word
 from node.base.messages import Message
 from node.edge.rpc import topics
 
@@ -20,7 +21,11 @@ async def purge(session: Session, subject: str, *, dry_run: bool, wait: bool) ->
     if dry_run:
         return report
     _require_no_wait(report, wait)
-    words = f"Permanently delete {counted(report['files'], 'file')} of {title(report)} from this member?"
+    words = Message.of(
+        "Permanently delete {files} of {subject} from this member?",
+        files=counted(report["files"], "file"),
+        subject=title(report),
+    )
     session.confirm(Question(words=words, notes=(*listing(report), *scope_notes(report))))
     announced: list[str] = []
     confirmed = report["scope"]
@@ -28,34 +33,44 @@ async def purge(session: Session, subject: str, *, dry_run: bool, wait: bool) ->
         _require_no_wait(report, wait)
         if report["waits_for"] != announced:
             announced = report["waits_for"]
-            session.say(f"Waiting for {'; '.join(announced)}. Nothing is deleted if you cancel.")
+            session.say(
+                Message.of("Waiting for {work}. Nothing is deleted if you cancel.", work=Message("; ").join(announced))
+            )
         await asyncio.sleep(POLL_S)
     return report
 
 
 def title(report: Purge) -> str:
     """Such as `job 3f9a01bc (heart)`."""
-    return f"{report['kind']} {report['id'][:8]} ({report['name']})"
+    return Message(word(report["kind"]), f" {report['id'][:8]} ({report['name']})")
 
 
 def amount(report: Purge) -> str:
     """Such as `3 files, 1,024 bytes`."""
-    return f"{counted(report['files'], 'file')}, {report['bytes']:,} bytes"
+    return _amount(report["files"], report["bytes"])
+
+
+def _amount(files: int, size_bytes: int) -> str:
+    return Message.of("{files}, {size:,} bytes", files=counted(files, "file"), size=size_bytes)
 
 
 def summary(report: Purge) -> str:
     """What a purge has done."""
-    return f"Purged {title(report)}: deleted {amount(report)}. Other members keep their copies."
+    return Message.of(
+        "Purged {subject}: deleted {amount}. Other members keep their copies.",
+        subject=title(report),
+        amount=amount(report),
+    )
 
 
 def listing(report: Purge) -> list[str]:
     """A line for each file or folder."""
     lines = [
-        f"{path['path']}: {path['content']}, {counted(path['files'], 'file')}, {path['bytes']:,} bytes"
+        Message(f"{path['path']}: ", word(path["content"]), ", ", _amount(path["files"], path["bytes"]))
         for path in report["paths"]
     ]
     if report["unlisted_paths"]:
-        lines.append(f"and {report['unlisted_paths']:,} more")
+        lines.append(Message.of("and {count:,} more", count=report["unlisted_paths"]))
     return lines
 
 
@@ -64,17 +79,24 @@ def scope_notes(report: Purge) -> list[str]:
     notes = list(report["notes"])
     if report["earlier_versions"]:
         earlier = ", ".join(version[:8] for version in report["earlier_versions"])
-        notes.append(f"This includes the study's earlier versions: {earlier}.")
+        notes.append(Message.of("This includes the study's earlier versions: {ids}.", ids=earlier))
     if report["later_version"] is not None:
         last = report["later_version"][:8]
-        notes.append(f"This does not include the study's later versions. To include them, purge {last} instead.")
+        notes.append(
+            Message.of(
+                "This does not include the study's later versions. To include them, purge {id} instead.", id=last
+            )
+        )
     return notes
 
 
 def _require_no_wait(report: Purge, wait: bool) -> None:
     if report["waits_for"] and not wait:
         raise InvalidArgument(
-            f"nothing was deleted, because the purge must wait for {'; '.join(report['waits_for'])}. Try again later"
+            Message.of(
+                "nothing was deleted, because the purge must wait for {work}. Try again later",
+                work=Message("; ").join(report["waits_for"]),
+            )
         )
 
 

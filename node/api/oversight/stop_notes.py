@@ -103,7 +103,7 @@ def further_stops(journal: Journal, permits: Collection[Permit]) -> Iterator[str
                 "derived-stopped",
                 "Also stopped {permit} on {data}.",
                 permit=label_of(permit.name),
-                data=data or "a copy",
+                data=data or Message.of("a copy"),
             )
         elif data in ruled:
             yield Message.note(

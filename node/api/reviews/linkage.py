@@ -3,6 +3,7 @@
 from node.api.reviews.summary import LABELS
 from node.api.session import Question, Review
 from node.app.text.timestamps import until_text
+from node.app.text.words import word
 from node.base.messages import Message
 from node.edge.rpc.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview, LinkageSummary
 
@@ -13,15 +14,15 @@ def linkage_question(
     """The confirmation of an approval by `org`, or of its proposal if `linkage` is None."""
     proposer = org if linkage is None else linkage["proposer"]
     review = linkage_review(org, proposer, terms, options, read)
-    words = f"Propose this linkage to {terms['partner']}, and run it on your data?"
+    words = Message.of("Propose this linkage to {org}, and run it on your data?", org=terms["partner"])
     published: tuple[tuple[str, str], ...] = (
         ("partner", terms["partner"]),
-        ("purpose", terms["purpose"]),
+        ("purpose", word(terms["purpose"])),
         ("id", id_text(terms)),
         ("description", terms["description"]),
     )
     if linkage is not None:
-        words = f"Approve linkage {linkage['id'][:8]}, and run it on your data?"
+        words = Message.of("Approve linkage {id}, and run it on your data?", id=linkage["id"][:8])
         published = (("linkage", linkage["id"]), ("approved by", org))
     notes = (*(text for _, text in review.summary[2:]), *review.warnings)
     return Question(published, words=words, notes=notes, review=review, parties=(proposer, terms["partner"]))
@@ -34,7 +35,7 @@ def linkage_review(
     peer = terms["partner"] if org == proposer else proposer
     texts = (
         [proposer],
-        [terms["purpose"] + (terms["description"] and f": {terms['description']}")],
+        [word(terms["purpose"]) + (terms["description"] and f": {terms['description']}")],
         [*_data(terms, options, read), *_new_data_set(terms["purpose"], options)],
         [Message.note("linkage-leaves", "Your ids, blinded with a one-time key. No other column leaves.")],
         who_learns(terms["purpose"], proposer, terms["partner"]),
@@ -48,7 +49,12 @@ def linkage_review(
     summary = tuple((label, Message(" ").join(parts)) for label, parts in zip(LABELS, texts, strict=True))
     warnings = (*read["notes"], *_warnings(terms["purpose"], options, peer), *_new_version(options, read))
     details = (("Read as", ", ".join(options.get("read_as", ())) or "-"),)
-    return Review(f"Linkage of {proposer} and {terms['partner']}", summary, warnings, details)
+    return Review(
+        Message.of("Linkage of {proposer} and {partner}", proposer=proposer, partner=terms["partner"]),
+        summary,
+        warnings,
+        details,
+    )
 
 
 def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
@@ -97,7 +103,11 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
 
 def id_text(terms: LinkageProposal) -> str:
     """Such as `surname (text), born (date)`."""
-    return ", ".join(f"{field['label']} ({field['kind']})" for field in terms["fields"])
+    return Message(", ").join(_with_kind(field["label"], field["kind"]) for field in terms["fields"])
+
+
+def _with_kind(name: str, kind: str) -> str:
+    return Message(f"{name} (", word(kind), ")")
 
 
 def _until(peer: str, options: LinkageOptions, read: LinkageReview) -> str:
@@ -119,12 +129,12 @@ def _data(terms: LinkageProposal, options: LinkageOptions, read: LinkageReview) 
     columns = []
     for column, field in zip(options["id_columns"], terms["fields"], strict=True):
         name = column if column == field["label"] else f"{column} = {field['label']}"
-        columns.append(f"{name} ({field['kind']})")
+        columns.append(_with_kind(name, field["kind"]))
     return [
         Message.note(
             "review-data-version", "{data}, version {version}.", data=read["data_set"], version=read["version"]
         ),
-        Message.note("linkage-id", "Id: {columns}.", columns=", ".join(columns)),
+        Message.note("linkage-id", "Id: {columns}.", columns=Message(", ").join(columns)),
         Message.note(
             "linkage-ids-read",
             "Rows: {rows:,}. Usable ids: {ids:,}. Blank: {missing:,}. Repeated: {repeated:,}.",

@@ -22,6 +22,7 @@ from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import FIRST_LINK, AuditTrail, day_of, link
 from node.app.folder.settings import Folder
 from node.app.text.timestamps import iso
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.permits import Journal, Kind, Name
 from node.edge.storage import SqliteReader
@@ -145,7 +146,7 @@ class Report:
             self._journal = journal_of(folder).read()
         except OSError as error:
             self._journal = Journal()
-            self.notes.append(f"The journal cannot confirm that any data left: {error}")
+            self.notes.append(Message.of("The journal cannot confirm that any data left: {error}", error=error))
         self._evidence = Evidence(self._journal)
         for record in (*self._attempts.values(), *self._from_ledger()):
             self._note_decision(record, "")
@@ -250,9 +251,17 @@ class Report:
             self._lengths[path] = number
             if not line.endswith(f'"previous": "{self.head}"}}\n'.encode()):
                 if self.head == FIRST_LINK and _parse(line) is not None:
-                    self.notes.append(f"The entries before {path.name} have been removed or archived.")
+                    self.notes.append(
+                        Message.of("The entries before {file} have been removed or archived.", file=path.name)
+                    )
                 elif len(self.damage) < WARNINGS_MAX:
-                    self.damage.append(f"An entry was changed, added or removed at or just before {path}:{number}.")
+                    self.damage.append(
+                        Message.of(
+                            "An entry was changed, added or removed at or just before {path}:{line}.",
+                            path=path,
+                            line=number,
+                        )
+                    )
             self.head = link(line)
             # Most lines are uses, which needn't be parsed yet.
             is_call = b'"attempt": ' in line
@@ -266,13 +275,22 @@ class Report:
         fields, attempt = record.fields, str(record.fields.get("attempt", ""))
         if record.event == "restored":
             self.notes.append(
-                f"This member was restored from a backup, or lost its vote log, before {iso(record.time_ms)}. Entries "
-                "that were made after the backup may be missing."
+                Message.of(
+                    "This member was restored from a backup, or lost its vote log, before {time}. Entries "
+                    "that were made after the backup may be missing.",
+                    time=iso(record.time_ms),
+                )
             )
         if record.event == "signed-in" and record.person == fields.get("identity"):
             self._note_label(record)
         if "lost" in fields:
-            self.notes.append(f"Entries that could not be written before {iso(record.time_ms)}: {fields['lost']}.")
+            self.notes.append(
+                Message.of(
+                    "Entries that could not be written before {time}: {count}.",
+                    time=iso(record.time_ms),
+                    count=fields["lost"],
+                )
+            )
         del self.notes[1:-WARNINGS_MAX]
         # The second approval of a job or study names it. That of a grant just precedes its transaction.
         decision = record.person, record.subject

@@ -17,7 +17,8 @@ from node.ledger.contracts import access, agreements
 
 FORMAT = "lepton audit 1"
 PERIOD_FORMAT = "lepton audit 2"
-"""For an audit that lists grants from before its period. All others keep the first format, which 0.8.0 verifies."""
+"""For an audit that lists grants from before its period, or an upgrade that `closes_rules`. All others keep the first
+format, which 0.8.0 verifies."""
 FORMATS = (FORMAT, PERIOD_FORMAT)
 
 
@@ -55,8 +56,10 @@ def readable_audit(audit: Audit, *, with_earlier: bool = True) -> dict[str, Any]
     header = audit.head.header
     audit_rows = rows(audit)
     earlier = list(earlier_uses(audit, audit_rows)) if with_earlier else []
+    transactions = [_row(row) for row in audit_rows]
+    has_closing = any(closes_rules(row, audit.subject.data) for row in transactions)
     return {
-        "format": PERIOD_FORMAT if earlier else FORMAT,
+        "format": PERIOD_FORMAT if earlier or has_closing else FORMAT,
         "chain": header.chain.hex(),
         "data": audit.subject.data,
         "org": audit.subject.org,
@@ -65,13 +68,19 @@ def readable_audit(audit: Audit, *, with_earlier: bool = True) -> dict[str, Any]
         "lowest_block": audit.base,
         "head": {"height": header.height, "time_ms": header.time_ms, "block": header_digest(header).hex()},
         "access": [_use(use) for use in uses(audit, audit_rows, earlier)],
-        "transactions": [_row(row) for row in audit_rows],
+        "transactions": transactions,
         "whole": [
             {"what": claim.what, "counted": claim.counted, "shown": claim.shown, "whole": claim.is_whole}
             for claim in claims(audit, audit_rows)
         ],
         "not_proven": list(not_proven(audit)),
     }
+
+
+def closes_rules(transaction: dict[str, Any], data: str) -> bool:
+    """Whether a transaction in this data set's audit is a version of an access contract that no longer lists it."""
+    is_upgrade = transaction["call"] == "rules.upgrade" and transaction["accepted"]
+    return bool(is_upgrade and data and data not in transaction["data"])
 
 
 def own_uses(report: dict[str, Any]) -> list[dict[str, Any]]:

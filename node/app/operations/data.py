@@ -66,7 +66,7 @@ ROWS: Final = (
             dict[str, Any],
             optional={"names": _REBUILT, "relink": bool, "accept": Accept},
         ),
-        form=Form(optional={"names": Texts | Text, "accept": Accept}),
+        form=Form(optional={"names": Texts | Text, "relink": bool, "accept": Accept}),
         commands=("data rebuild",),
     ),
     Operation("data.lineage", Rule(("auditor", "approver")), "records"),
@@ -88,6 +88,7 @@ ROWS: Final = (
         ADMIN,
         "values",
         Method("Delete the versions that opt-outs have retired.", dict[str, Any], optional={"name": Text | None}),
+        form=Form({"name": Text}),
         commands=("data erase",),
     ),
     Operation(

@@ -3,7 +3,7 @@
 from rich.text import Text
 from rich.tree import Tree
 
-from node.api.data_results import LineageNode, LineageUse
+from node.api.data_results import LineageNode, LineageUse, retired_text
 from node.cli.basics import console, print_text, sanitize, suggest
 
 
@@ -11,8 +11,8 @@ def print_lineage(node: LineageNode) -> None:
     """Print nothing if the data set has none of them."""
     if node["sources"]:
         print_text("sources")
-        console.print(_tree({**node, "descendants": [], "uses": []}))
-    if node["descendants"] or node["uses"]:
+        console.print(_tree({**node, "descendants": [], "uses": [], "retired": []}))
+    if node["descendants"] or node["uses"] or node["retired"]:
         print_text("descendants and uses")
         console.print(_tree({**node, "sources": []}))
     if _needs_rebuild(node):
@@ -27,6 +27,8 @@ def _needs_rebuild(node: LineageNode) -> bool:
 
 def _tree(node: LineageNode) -> Tree:
     tree = Tree(_line(_data_text(node)))
+    for retired in node["retired"]:
+        tree.add(_line(retired_text(retired)))
     for use in node["uses"]:
         tree.add(_line(_use_text(use)))
     tree.children += map(_tree, (*node["sources"], *node["descendants"]))
@@ -43,6 +45,8 @@ def _data_text(node: LineageNode) -> str:
         str(node["step"]): node["step"] is not None,
         "fetched": node["is_fetched"],
         "removed": not node["is_stored"],
+        "retired": node["is_retired"],
+        f"replaces version {node['replaces']}, which was read": node["replaces"] is not None,
         "out of date": node["is_outdated"],
         f"the latest is {node['latest_version']}": node["latest_version"] not in (None, node["version"]),
         f"schema {node['schema']}": node["schema"] is not None,

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from node.api.data_results import Removed
+from node.api.data_results import Removed, erasure_summary
 from node.cli.basics import INTEGER_MAX, Accept, Json, console, print_json, print_note, print_text
 from node.cli.common import call_member
 from node.cli.ordering import result_first
@@ -73,12 +73,8 @@ def erase(
         removed = [{"name": each.name, "version": each.version} for each in erased.removed]
         print_json({"removed": removed, "kept": erased.kept, "unreachable": erased.unreachable})
     else:
-        for each in erased.removed:
-            print_text(f"Erased version {each.version} of {each.name}.")
-        if not (erased.removed or erased.kept):
-            print_text("There is nothing to erase in the vault: no stored version was retired by an opt-out.")
-        for note in erased.kept:
-            print_text(f"NOT ERASED: {note}")
+        for line in erasure_summary(erased):
+            print_text(line)
         for note in erased.unreachable:
             print_note(note)
     if erased.kept:

@@ -10,8 +10,8 @@ import typer
 from rich.progress import BarColumn, Progress
 
 from node.api import Member
-from node.api.oversight.audit_wording import display_text, grant_limits
-from node.app.documents.auditfile import audit_text, own_uses, readable_audit
+from node.api.oversight.audit_wording import display_text, failure_word, grant_limits
+from node.app.documents.auditfile import audit_text, closes_rules, own_uses, readable_audit
 from node.app.folder.settings import Folder
 from node.app.text.terminal import text_column
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text, write_out
@@ -41,7 +41,9 @@ def audit(
     ] = None,
     person: Annotated[str | None, typer.Option(help="Only what this person did, asked for or approved.")] = None,
     from_: Annotated[str | None, typer.Option("--from", help="Start at this date or time (UTC).")] = None,
-    to: Annotated[str | None, typer.Option("--to", help="End before this date or time (UTC).")] = None,
+    to: Annotated[
+        str | None, typer.Option("--to", help="End before this date or time (UTC). The date of --from means that day.")
+    ] = None,
     last: Annotated[int, typer.Option(min=0, max=10_000, help="How many of the trail's latest entries to show.")] = 200,
     trail: Annotated[bool, typer.Option("--trail", help="Show only the trail, without the ledger's report.")] = False,
     csv: Annotated[Path | None, typer.Option(help="Export the trail, with people's names, to this CSV file.")] = None,
@@ -173,7 +175,7 @@ def show_audit(report: dict[str, Any]) -> None:
     print_table(
         f"Transactions: {subject}",
         ["time (UTC)", "block", "sender", "call", "details", "outcome"],
-        [_transaction_row(row) for row in report["transactions"]],
+        [_transaction_row(row, report["data"]) for row in report["transactions"]],
     )
     head = report["head"]
     print_text(f"Covers chain {report['chain'][:16]} up to block {head['height']} ({_utc(head['time_ms'])} UTC).")
@@ -203,7 +205,7 @@ def _access_row(use: dict[str, Any]) -> tuple[object, ...]:
     )
 
 
-def _transaction_row(row: dict[str, Any]) -> tuple[object, ...]:
+def _transaction_row(row: dict[str, Any], data: str) -> tuple[object, ...]:
     fields = [
         *row["data"],
         row["recipient"] and f"to {row['recipient']}",
@@ -213,12 +215,13 @@ def _transaction_row(row: dict[str, Any]) -> tuple[object, ...]:
     ]
     labels = {"basis": "basis", "agreement": "agreement", "job": "query" if row["operation"] == "statistics" else "job"}
     ids = [f"{label} {row[key][:12]}" for key, label in labels.items() if row[key]]
-    failed = "no effect" if row["code"] == "wrong-state" else "refused"
     outcome = (
         ", ".join(map(display_text, row["events"])) or "accepted"
         if row["accepted"]
-        else f"{failed}: {row['reason']} ({row['code']})"
+        else f"{failure_word(row)}: {row['reason']} ({row['code']})"
     )
+    if closes_rules(row, data):
+        outcome = "rules closed for this data set"
     line = f"; line {row['rule_line']} of the owner's rules" if row["rule_line"] else ""
     details = "; ".join(part for part in (*fields, *ids) if part)
     return (_utc(row["time_ms"]), row["height"], row["org"], row["call"], details, outcome + line)

@@ -112,6 +112,8 @@ class LinkageResult(TypedDict):
     """The new data set, as `owner/name`; None if there is none, or no row remains."""
     version: int | None
     rows: int | None
+    is_outdated: NotRequired[bool]
+    """Whether persons were since excluded from the linked version or the new data set. The counts still have them."""
 
 
 class Linkage(LinkageSummary):

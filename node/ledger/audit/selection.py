@@ -1,7 +1,8 @@
 """Selects the transactions that concern a data set or an organisation, including refused ones.
 
 A transaction concerns it if its payload or events name it, or the id of an earlier transaction that concerned it, such
-as a request, an agreement, a job or a study.
+as a request, an agreement, a job or a study. So does each later version of an access contract that has listed the data
+set, because a version that no longer lists it ends its rules.
 """
 
 import dataclasses
@@ -10,7 +11,7 @@ from typing import Any
 
 from node.base.codec import DecodeError, decode
 from node.base.types import OrgId, Receipt, Transaction, data_owner
-from node.ledger.contracts import privacy, studies
+from node.ledger.contracts import privacy, rules, studies
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.contracts.training import Approve, ApproveSecure, ApproveSigned, JobEvent
@@ -59,6 +60,8 @@ class Concern:
     def __init__(self, subject: Subject) -> None:
         self._subject = subject
         self._ids: set[bytes] = set()
+        self._contracts: set[str] = set()
+        """The names of the owner's access contracts that have listed the data set."""
         self.named: set[bytes] = set()
         """Ids that the selected transactions name. The transactions with these ids belong to the audit as well."""
 
@@ -67,7 +70,10 @@ class Concern:
         body = transaction.body
         payload = audited_payload(transaction, receipt) if body.contract in AUDITED else None
         named = _Named(transaction, payload, receipt)
-        if not self._is_about(transaction, receipt, named):
+        is_later_version = (
+            is_owners_upgrade(self._subject, transaction, receipt) and payload.rules.name in self._contracts
+        )
+        if not is_later_version and not self._is_about(transaction, receipt, named):
             return False
         self.named |= named.ids
         if receipt.accepted:
@@ -76,6 +82,8 @@ class Concern:
                 self._ids.add(payload.job)
             if isinstance(payload, studies.Approve):
                 self._ids.add(payload.study)
+            if isinstance(payload, rules.Deploy | rules.Upgrade):
+                self._contracts.add(payload.rules.name)
         return True
 
     def _is_about(self, transaction: Transaction, receipt: Receipt, named: _Named) -> bool:
@@ -113,6 +121,13 @@ class _Named:
         self.data = {text for text in named if data_owner(text) is not None} | own_data(body.org, payload)
 
 
+def is_owners_upgrade(subject: Subject, transaction: Transaction, receipt: Receipt) -> bool:
+    """Whether the owner of the audited data set has upgraded one of its access contracts."""
+    body = transaction.body
+    is_upgrade = receipt.accepted and (body.contract, body.method) == (rules.NAME, "upgrade")
+    return is_upgrade and body.org == data_owner(subject.data)
+
+
 def settlements(subject: Subject, receipt: Receipt) -> list[privacy.Settlement]:
     """The refunds of unused rounds in a receipt that concern the subject."""
     events = (event for event in receipt.events if (event.contract, event.name) == (privacy.NAME, privacy.SETTLED))
@@ -125,9 +140,9 @@ def settlements(subject: Subject, receipt: Receipt) -> list[privacy.Settlement]:
 
 def own_data(org: OrgId, payload: Any) -> set[str]:
     """Data sets that a payload names without their owner, who is the caller."""
-    rules = getattr(payload, "rules", None)
-    if rules is not None:
-        return {f"{org}/{name}" for name in rules.data}
+    rule_set = getattr(payload, "rules", None)
+    if rule_set is not None:
+        return {f"{org}/{name}" for name in rule_set.data}
     has_own_name = hasattr(payload, "commitment") and hasattr(payload, "name")
     return {f"{org}/{payload.name}"} if has_own_name else set()
 

@@ -3,13 +3,15 @@
 import ast
 import json
 import re
-from collections import Counter
+from collections import ChainMap, Counter
 from pathlib import Path
 
 import pytest
 
 import node.web
 from node.analytics.data.persons import person_notes, unit_notes
+from node.api.oversight.audit_wording import AUDIT_TEXTS
+from node.api.oversight.permit_titles import PERMIT_TITLES
 from node.api.reviews import summary
 from node.api.study import text as study_text
 from node.app.authoring.drafts.privacy import unit_warning
@@ -52,6 +54,8 @@ NOT_ON_PAGES = (
 )
 """Only a terminal or a program gets the findings of these files, so they need no translation."""
 RECOGNIZED = ACTIVITIES | JOB_ENDINGS | JOB_DEPARTURES
+STORED = dict(ChainMap(AUDIT_TEXTS, *PERMIT_TITLES.values()))
+"""The templates of texts in the journal and the audit trail."""
 MESSAGE_SOURCES = (
     *(
         "engine/training/**/*.py",
@@ -114,8 +118,15 @@ def test_the_recognized_messages_are_those_in_the_daemons_source():
 
 def test_translations_have_the_fields_of_their_codes():
     chinese = catalogue("zh", "messages")
-    declared = [*(RECOGNIZED | REASONS | UNEXPLAINED_LEAVE).items(), *((one.code, one.text) for one in templates())]
-    required = {*RECOGNIZED, *(one.code for one in templates() if one.code and one.file.startswith(TRANSLATED))}
+    declared = [
+        *(RECOGNIZED | REASONS | UNEXPLAINED_LEAVE | STORED).items(),
+        *((one.code, one.text) for one in templates()),
+    ]
+    required = {
+        *RECOGNIZED,
+        *STORED,
+        *(one.code for one in templates() if one.code and one.file.startswith(TRANSLATED)),
+    }
 
     assert required <= chinese.keys() <= dict(declared).keys() | DECLARATIONS.keys()
     for code, text in declared:

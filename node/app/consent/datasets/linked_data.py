@@ -18,6 +18,7 @@ from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import write_private
 from node.base.codec import decode
+from node.base.messages import Message
 from node.base.spellings import match_names
 from node.base.table_formats import plain_suffix
 from node.base.types import Digest, OrgId
@@ -87,8 +88,12 @@ def excluded_ids(vault: Vault, target: Target) -> frozenset[str]:
             unresolved.difference_update((KEY_COLUMN, key) for key in keys)
     if unresolved:
         raise SourceRefused(
-            f"persons were excluded from {target.name}, and this linkage could bring them back. Exclude the same ids "
-            f"from {target.source.name} and link by the same --id as before, or choose another --name"
+            Message.of(
+                "persons were excluded from {name}, and this linkage could bring them back. Exclude the "
+                "same ids from {source} and link by the same --id as before, or choose another --name",
+                name=target.name,
+                source=target.source.name,
+            )
         )
     return frozenset(ids)
 
@@ -108,7 +113,7 @@ def add_built(
         ancestors = _checked_ancestors(folder, vault, target)
         loose = loose_exclusions(vault, target.source.name, target.id_columns, target.kinds)
         if loose != request.table.excluded or excluded_ids(vault, target) != request.excluded:
-            raise SourceRefused(f"persons were excluded while {target.name} was being built")
+            raise SourceRefused(Message.of("persons were excluded while {name} was being built", name=target.name))
         derivation = Derivation(vault.full_name(target.name), Step.LINKAGE, tuple(ancestors))
         record_sources(folder, vault, derivation)
         if target.has_keys:
@@ -167,7 +172,11 @@ def _require_same_peer(folder: Folder, target: Target) -> None:
         if terms.peer_of(org) == target.peer:
             return
     raise SourceRefused(
-        f"{target.name} already names a data set that is not from a linkage with {target.peer}: choose another --name"
+        Message.of(
+            "{name} already names a data set that is not from a linkage with {org}: choose another --name",
+            name=target.name,
+            org=target.peer,
+        )
     )
 
 

@@ -15,6 +15,7 @@ from node.app.consent.entries.task_approvals import approval_terms
 from node.app.consent.entries.task_versions import versions_opened, versions_read
 from node.app.consent.lifecycle.store import journal_of
 from node.base.codec import decode
+from node.base.messages import Message
 from node.base.types import Digest, data_owner
 from node.core.permits import Journal, Kind, Name, Permit
 from node.core.permits.lineage import Copy
@@ -46,16 +47,19 @@ def copy_status(statuses: Statuses, copy: Copy, *, is_sent: bool) -> DataStatus:
     if not has_fetched_rows(lineage, statuses.org, copy.data):
         status = statuses.of_version(copy.data, copy.root, Action.SHARE)
     elif is_sent:
-        status = DataStatus(Condition.FORBIDDEN, "only their owner may share fetched rows")
+        status = DataStatus(Condition.FORBIDDEN, Message.of("only their owner may share fetched rows"))
     else:
         status = statuses.of_version(copy.data, copy.root, Action.READ)
     if copy.root is None and lineage.exclusions(copy.data):
         status = retired("it", copy.data)
     if status.is_usable and statuses.has_budget(copy.data):
-        status = DataStatus(Condition.FORBIDDEN, "sending it would bypass that data set's privacy budget")
+        status = DataStatus(Condition.FORBIDDEN, Message.of("sending it would bypass that data set's privacy budget"))
     if status.is_usable:
         return status
-    return DataStatus(status.condition, f"one of its files is a copy of {copy.data}, and {status.reason}")
+    return DataStatus(
+        status.condition,
+        Message.of("one of its files is a copy of {data}, and {reason}", data=copy.data, reason=status.reason),
+    )
 
 
 def _needed(statuses: Statuses, journal: Journal, permit: Permit) -> Iterator[DataStatus]:

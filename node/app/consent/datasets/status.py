@@ -202,7 +202,10 @@ class Statuses:
             return DataStatus(Condition.PAUSED, reason)
         version = None if root is None else self._stored(data, root)
         if root is not None and version is None:
-            return DataStatus(Condition.DELETED, f"that version of {data} is not in the vault: it was deleted or lost")
+            return DataStatus(
+                Condition.DELETED,
+                Message.of("that version of {data} is not in the vault: it was deleted or lost", data=data),
+            )
         if version is not None and version.received is not None:
             return self._of_fetched(version, action)
         if version is not None and ancestors:
@@ -392,7 +395,10 @@ class Statuses:
 
 def retired(what: str, name: str) -> DataStatus:
     """The status of something that the exclusions of a data set rule out."""
-    return DataStatus(Condition.RETIRED, f"{what} is no longer used, because persons were excluded from {name}")
+    return DataStatus(
+        Condition.RETIRED,
+        Message.of("{what} is no longer used, because persons were excluded from {name}", what=what, name=name),
+    )
 
 
 def local_status(folder: Folder, org: OrgId, selection: Selection, action: Action = Action.READ) -> DataStatus:

@@ -99,6 +99,14 @@ def copied_to(folder: Folder, org: OrgId, lineage: Lineage, family: Collection[s
     return _copies(_contents(folder, org), _ancestors(folder, org, lineage), set(family))
 
 
+def file_holders(shown: Shown, data: str) -> set[str]:
+    """The members that were handed a file of the data set outside Lepton, according to the ledger."""
+    orgs = set[str]()
+    with suppress(*MALFORMED):
+        orgs.update(key.split("/")[3] for key, _ in view(shown.state, sharing.NAME).scan(f"share/{data}/"))
+    return orgs
+
+
 def _ancestors(folder: Folder, org: OrgId, lineage: Lineage) -> dict[str, set[str]]:
     ancestors = {data: {each.data for each in lineage.ancestors(data)} for data in lineage.derived()}
     # A journal from a backup lacks the newer ones.
@@ -138,9 +146,7 @@ def _holders(shown: Shown, data_sets: Collection[str]) -> dict[str, list[str]]:
     keys = key_holders(shown)
     holders = {}
     for data in data_sets:
-        orgs = set[str](keys.get(data, ()))
-        with suppress(*MALFORMED):
-            orgs.update(key.split("/")[3] for key, _ in view(shown.state, sharing.NAME).scan(f"share/{data}/"))
+        orgs = file_holders(shown, data).union(keys.get(data, ()))
         if orgs:
             holders[data] = sorted(orgs)
     return holders

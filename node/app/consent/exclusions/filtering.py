@@ -22,7 +22,7 @@ from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.folder.settings import Folder
 from node.app.text.units import counted
 from node.base.errors import ExplainedError
-from node.base.messages import has_code
+from node.base.messages import Message, has_code
 from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS, plain_suffix, table_stem
 from node.base.types import Digest
 from node.edge.databases.scratch import ScratchFile
@@ -67,7 +67,7 @@ class Addition:
 
 def stored_table(vault: Vault, version: Version) -> Table:
     """A version, even if it is retired."""
-    title = f"version {version.number} of {version.name}"
+    title = Message.of("version {number} of {data}", number=version.number, data=version.name)
     source = stored_source(vault, version, title, vault.inspect)
     return Table(source, vault.files(version)[0].path, version.columns, version.extras)
 
@@ -101,7 +101,11 @@ def merged_lists(lists: Iterable[IdList]) -> list[IdList]:
 def find_excluded(table: Table, lists: Sequence[IdList], exclusions: Exclusions) -> Matches:
     """The rows of the persons in these lists, of which there is at least one."""
     if table.source.kind not in TABLE_KINDS.values():
-        raise SourceRefused(f"{table.source.name} is not a table, so it has no column {lists[0].column}")
+        raise SourceRefused(
+            Message.of(
+                "{name} is not a table, so it has no column {column}", name=table.source.name, column=lists[0].column
+            )
+        )
     read_as, seen = parse_read_as(exclusions.read_as), exclusions.seen
     each = []
     for one in merged_lists(lists):
@@ -161,14 +165,24 @@ def filtering(
         # A derived version is made from sources that lack the persons, so it may equal one that was not searched.
         causes = ruled_out(vault, [content.plain_bytes], only_certain=is_derived)
         if causes and content.kind != IMAGES and (other := causes.get((content.plain_bytes, table.sha256()))):
-            raise SourceRefused(f"the data has persons who were excluded from {other}: add it with --name {other}")
+            raise SourceRefused(
+                Message.of("the data has persons who were excluded from {name}: add it with --name {name}", name=other)
+            )
         yield Addition(content)
         return
     try:
         matches = find_excluded(table, records[name].lists, records[name])
     except (TableError, SourceRefused) as error:
-        raise SourceRefused(f"cannot keep the excluded persons out of {name}, so nothing was added: {error}") from error
-    note = f"left out {counted(int(matches.is_listed.sum()), 'row')} of persons who are excluded from {name}"
+        raise SourceRefused(
+            Message.of(
+                "cannot keep the excluded persons out of {name}, so nothing was added: {error}", name=name, error=error
+            )
+        ) from error
+    note = Message.of(
+        "left out {rows} of persons who are excluded from {name}",
+        rows=counted(int(matches.is_listed.sum()), "row"),
+        name=name,
+    )
     with ExitStack() as stack:
         addition = Addition(content)
         if matches.found:
@@ -189,7 +203,9 @@ def filtering(
 def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matches: Matches) -> Iterator[Addition]:
     """Yield the table without the matching rows. Its published columns stay the same."""
     if matches.is_listed.all():
-        raise SourceRefused(f"all rows of {table.source.name} belong to excluded persons, so no version was added")
+        raise SourceRefused(
+            Message.of("all rows of {name} belong to excluded persons, so no version was added", name=table.source.name)
+        )
     exclusions, files = vault.exclusions.read(name), list[ScratchFile]()
     read_as = parse_read_as(exclusions.read_as)
 

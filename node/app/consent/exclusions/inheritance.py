@@ -10,6 +10,7 @@ from node.app.consent.exclusions.linked import inherited_by_linked, is_linked
 from node.app.consent.exclusions.missed_rows import why_missed
 from node.app.consent.exclusions.survey import awaits_answer
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits.lineage import Ancestor
 from node.edge.vault import Vault, Version
@@ -73,10 +74,16 @@ class Inheritance:
         self, name: str, versions: list[Version], ancestors: tuple[Ancestor, ...], sources: Mapping[str, str]
     ) -> Inherited:
         if not ancestors:
-            return Inherited() if name in self._named else Inherited(why_stopped="has lost the record of its sources")
+            return (
+                Inherited()
+                if name in self._named
+                else Inherited(why_stopped=Message.of("has lost the record of its sources"))
+            )
         for source in sorted(sources.values()):
             if source in self.stopped and source not in self.passed:
-                return Inherited(why_stopped=f"is derived from {source}, which cannot be searched")
+                return Inherited(
+                    why_stopped=Message.of("is derived from {name}, which cannot be searched", name=source)
+                )
         excluded = {data: self.passed[source] for data, source in sources.items() if source in self.passed}
         if excluded and is_linked(ancestors):
             return inherited_by_linked(self._vault, name, ancestors[0], excluded[ancestors[0].data])
@@ -88,13 +95,13 @@ class Inheritance:
         for version in versions[1:]:
             earlier = inherited(self._ancestors_of(version), excluded)
             if set(earlier.lists) != set(own.lists):
-                undecided[version.root] = earlier.why_stopped or "had the ids in another column"
+                undecided[version.root] = earlier.why_stopped or Message.of("had the ids in another column")
         return replace(own, undecided=undecided)
 
     def _doubt(self, version: Version, sources: Mapping[str, str], own: Inherited, real: Collection[str]) -> str:
         for ancestor in self._ancestors_of(version):
             if ancestor.data in sources and self._lineage.original(ancestor.root) in self._doubtful:
-                return f"is derived from a paused version of {sources[ancestor.data]}"
+                return Message.of("is derived from a paused version of {name}", name=sources[ancestor.data])
         if not own.lists:
             return ""
         return why_missed(self._vault, self._lineage, version, own, real, self.passed)

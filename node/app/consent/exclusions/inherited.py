@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from node.base.messages import Message
 from node.base.spellings import match_names
 from node.base.types import Digest
 from node.core.permits.lineage import Ancestor
@@ -44,7 +45,9 @@ def inherited(ancestors: Sequence[Ancestor], excluded: Mapping[str, Passed]) -> 
         for given in passed.lists:
             own = next(iter(match_names([given.column], list(names))), None)
             if own is None:
-                return Inherited(why_stopped=f"lacks that column of {ancestor.data.partition('/')[2]}")
+                return Inherited(
+                    why_stopped=Message.of("lacks that column of {name}", name=ancestor.data.partition("/")[2])
+                )
             learned = {text: label for column, text, label in passed.exclusions.seen if column == given.column}
             seen |= {(names[own], text, None) for text, label in learned.items() if label is None}
             ids = given.ids

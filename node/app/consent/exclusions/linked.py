@@ -16,6 +16,7 @@ from node.app.consent.datasets.deriving import as_parquet
 from node.app.consent.exclusions.filtering import find_excluded, source_of, stored_table
 from node.app.consent.exclusions.inherited import Inherited, Passed
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.base.read_hints import REDCAP_CHOICES
 from node.base.spellings import match_names
 from node.base.types import Digest
@@ -39,11 +40,11 @@ def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passe
     source_name = source.data.partition("/")[2]
     if not source.has_keys:
         if _lacks_column(vault, name, passed.lists):
-            return Inherited(why_stopped=f"lacks that column of {source_name}")
+            return Inherited(why_stopped=Message.of("lacks that column of {name}", name=source_name))
         return Inherited(passed.lists, passed.exclusions.seen, read_as=passed.exclusions.read_as)
     key_maps = vault.key_maps.read(name)
     if not key_maps:
-        return Inherited(why_stopped="has lost the ids of its keys")
+        return Inherited(why_stopped=Message.of("has lost the ids of its keys"))
     earlier = vault.exclusions.read(name).ids()
     excluded: set[str] = set()
     untraced: set[str] = set()
@@ -59,7 +60,7 @@ def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passe
         listed |= _search_loosely(key_map, passed.lists)
         # Keys that are already excluded are listed too, so that repeating a command completes it.
         excluded.update(key for key, id_ in key_map.ids.items() if id_ in listed)
-    reason = f"has persons whose rows in {source_name} were removed or cannot be searched"
+    reason = Message.of("has persons whose rows in {name} were removed or cannot be searched", name=source_name)
     undecided = dict.fromkeys(_versions_with(vault, name, untraced), reason)
     if not excluded:
         return Inherited(undecided=undecided)

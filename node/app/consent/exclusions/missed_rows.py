@@ -11,6 +11,7 @@ from itertools import compress
 from node.app.consent.exclusions.filtering import find_excluded, merged_lists, stored_table
 from node.app.consent.exclusions.inherited import Inherited, Passed
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.base.spellings import match_names
 from node.core.permits.lineage import Ancestor, Lineage
 from node.edge.vault import Vault, Version
@@ -31,9 +32,9 @@ def why_missed(
 ) -> str:
     """Why it would miss some, if so. The sources have the `real` ids, and `passed` is by bare name."""
     if _has_retyped_ids(vault, version, inherited, real):
-        return "has converted the ids to numbers or dates"
+        return Message.of("has converted the ids to numbers or dates")
     if _has_missed_records(vault, lineage, version, inherited, passed):
-        return "has rows of these persons' REDCap records without their ids"
+        return Message.of("has rows of these persons' REDCap records without their ids")
     return ""
 
 

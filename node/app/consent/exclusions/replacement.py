@@ -105,9 +105,13 @@ def replace_paused(vault: Vault, folder: Folder, name: str, searched: Collection
         except (ExplainedError, OSError) as error:
             if _is_latest(vault, version):
                 raise ExplainedError(
-                    f"the versions of {name} that have these persons are no longer used, but no new one was added: "
-                    f"{error}\nFix that and repeat the command, or add a new version with: "
-                    + Message.command("data add")
+                    Message.of(
+                        "the versions of {name} that have these persons are no longer used, but no new one "
+                        "was added: {error}\nFix that and repeat the command, or add a new version with: "
+                        "{lepton data add}",
+                        name=name,
+                        error=error,
+                    )
                 ) from error
             result.remaining.append(
                 Finding(version, obstacle=Message.of("that has failed ({error}). Repeat the command", error=error))
@@ -133,16 +137,18 @@ def examine(vault: Vault, folder: Folder, version: Version, *, is_searched: bool
         if cause != name:
             doubt = Message.of("it may have persons who were excluded from {cause}", cause=cause)
         elif reason := why_missed_earlier(vault, lineage_of(folder), version):
-            doubt = f"it {reason}"
+            doubt = Message.of("it {reason}", reason=reason)
     # A workbook may have the persons in rows or sheets that were not read.
     if matches is not None and (matches.found or version.kind == WORKBOOK):
         return Finding(version, matches, doubt)
 
     for other, record in records.items():
         if identity in record.retired:
-            reason = (
-                f"it is a copy of a table with persons who were excluded from {other}. Exclude them from {name} too, "
-                "by a column that has their ids"
+            reason = Message.of(
+                "it is a copy of a table with persons who were excluded from {source}. Exclude them "
+                "from {name} too, by a column that has their ids",
+                source=other,
+                name=name,
             )
             return Finding(version, obstacle=reason)
         if identity in record.unsearched and other != name and name not in vault.derived:

@@ -77,12 +77,20 @@ def result_notes(traces: Collection[TaskTraces]) -> Iterator[str]:
     """The finished results, which users' programs read, and those that other members have."""
     for each in (each for each in traces if each.results is not None and not each.is_running):
         yield (
-            f"The results of task {each.name} in {each.results} were computed from excluded persons, and may quote "
-            f"them. To delete them, run: lepton purge {each.name}"
+            Message.of(
+                "The results of task {id} in {folder} were computed from excluded persons, and may quote "
+                "them. To delete them, run: lepton purge {id}",
+                id=each.name,
+                folder=each.results,
+            )
         )
     for each in traces:
         for org in each.recipients:
             yield (
-                f"{org} may have received results of its task {each.name}, which were computed from excluded persons, "
-                "and may quote them. Ask it to purge that task."
+                Message.of(
+                    "{org} may have received results of its task {id}, which were computed from excluded "
+                    "persons, and may quote them. Ask it to purge that task.",
+                    org=org,
+                    id=each.name,
+                )
             )

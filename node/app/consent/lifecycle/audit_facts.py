@@ -84,9 +84,12 @@ class Facts:
             fields["data"] = f"{self.org}/{fields.pop('name', '')}"
         if name == "rules.upgrade" and call is not None:
             # It also ends the rules for the data sets that it no longer lists.
-            fields["data"] = sorted({*fields["data"], *self._ruled_data(call.rules.name)})
+            dropped = sorted(set(self._ruled_data(call.rules.name)).difference(fields["data"]))
+            fields["data"] = sorted({*fields["data"], *dropped})
             if withdrawal_of(contract, method, payload) is not None:
                 event = "access-rules-closed"
+            elif dropped:
+                fields["rules_closed_for"] = dropped
         if isinstance(call, studies.Refresh):
             # The version and its fingerprint are those that it replaces.
             fields = {key: value for key, value in fields.items() if key in ("ref", "name", "purpose")}

@@ -7,7 +7,7 @@ from contextlib import suppress
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.overview import MALFORMED
 from node.base.types import OrgId, data_owner
-from node.core.permits import Journal, Kind, Name, Permit, Release
+from node.core.permits import Kind, Name, Release
 from node.core.permits.slots import DownloadSlot
 from node.ledger.contracts import access
 from node.ledger.contracts.contract import view
@@ -16,12 +16,21 @@ from node.ledger.contracts.contract import view
 def key_holders(shown: Shown) -> dict[str, set[OrgId]]:
     """For each data set, the members that were sent the key of any version, even if their grants have ended."""
     holders = defaultdict[str, set[OrgId]](set)
+    for (data, _), orgs in version_holders(shown).items():
+        holders[data].update(orgs)
+    return dict(holders)
+
+
+def version_holders(shown: Shown) -> dict[tuple[str, int], set[OrgId]]:
+    """The same for each version, by its data set and its number on the ledger."""
+    holders = defaultdict[tuple[str, int], set[OrgId]](set)
     for grant in shown.journal.permits(Kind.GRANT, stopped=True):
-        if _has_sent_key(shown.journal, grant):
-            holders[grant.data[0]].update(grant.orgs)
+        for release in shown.journal.releases(grant.name):
+            if (slot := DownloadSlot.parse(release.slot)) is not None:
+                holders[grant.data[0], slot.version].update(grant.orgs)
     with suppress(*MALFORMED):
-        for basis in _unrecorded_keys(shown):
-            holders[basis.data].add(basis.recipient)
+        for basis, version in _unrecorded_keys(shown):
+            holders[basis.data, version].add(basis.recipient)
     return dict(holders)
 
 
@@ -34,11 +43,7 @@ def missed_keys(shown: Shown) -> Iterator[Release]:
             yield Release(Name.of(Kind.GRANT, basis.id), slot)
 
 
-def _has_sent_key(journal: Journal, grant: Permit) -> bool:
-    return any(DownloadSlot.parse(release.slot) for release in journal.releases(grant.name))
-
-
-def _unrecorded_keys(shown: Shown) -> Iterator[access.Basis]:
+def _unrecorded_keys(shown: Shown) -> Iterator[tuple[access.Basis, int]]:
     """The grants with a key that is older than the journal, or whose permit is lost. Those keys count as sent."""
     journal = shown.journal
     entries = view(shown.state, access.NAME)
@@ -47,7 +52,7 @@ def _unrecorded_keys(shown: Shown) -> Iterator[access.Basis]:
         sealed = access.store.sealed(entries, basis.id, version)
         is_older = sealed is not None and sealed.time_ms < began_ms
         if is_older or journal.last(Name.of(Kind.GRANT, basis.id)) is None:
-            yield basis
+            yield basis, version
 
 
 def _sealed_keys(shown: Shown) -> Iterator[tuple[access.Basis, int]]:

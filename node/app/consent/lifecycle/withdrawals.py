@@ -15,6 +15,7 @@ from node.app.consent.kinds.method import Call, TakesBack
 from node.app.consent.kinds.registry import method_of
 from node.app.consent.kinds.remains import LASTING
 from node.app.folder.settings import Folder
+from node.app.text.words import word
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.messages import Message
@@ -82,13 +83,13 @@ class Withdrawal:
             "is, also after a restart, and `{lepton status}` lists it until then.",
             title=self.title,
         )
-        return tuple(filter(None, (note, self.declared.remains)))
+        return tuple(filter(None, (note, word(self.declared.remains))))
 
     @property
     def final_notes(self) -> tuple[str, ...]:
         """What the others can still do although the ledger has the call."""
         remains = self.declared.remains
-        return (remains,) if remains in LASTING else ()
+        return (word(remains),) if remains in LASTING else ()
 
 
 def withdrawal_of(contract: str, method: str, payload: bytes) -> Withdrawal | None:

@@ -232,6 +232,27 @@ def _paused_versions(context: Context) -> Iterator[InboxItem]:
             )
 
 
+def _erasures(context: Context) -> Iterator[InboxItem]:
+    """A paused version has its own item, and erasing keeps it."""
+    if not has_exclusions(context.folder.vault):
+        return
+    org = context.shown.org
+    lineage = context.shown.journal.lineage
+    records = records_of(context.folder, org, org)
+    for name in records.names():
+        retired = [version for version in records.look(name)[0] if lineage.retired_by(version.root)]
+        if retired and len(retired) > len(paused_versions(context.folder, records, name)):
+            yield InboxItem(
+                id=f"{org}/{name}",
+                text="An opt-out has retired versions of {data}, which are still in your vault: erase them",
+                facts={"data": name},
+                title="Retired versions wait to be erased",
+                page="/data#erasures",
+                command=Message.of("{lepton data erase} {name}", name=name),
+                operation="data.erase",
+            )
+
+
 def _deletions(context: Context) -> Iterator[InboxItem]:
     due = list(leftovers(context.folder, context.shown.org, context.shown.state, context.now_ms))
     for data in sorted({leftover.source for leftover in due}):
@@ -266,6 +287,7 @@ SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "program": _task_programs,
     "result": _held_results,
     "opt-out": _paused_versions,
+    "erasure": _erasures,
     "deletion": _deletions,
 }
 """By the kind of their items, which labels the rows of `status` and the series of `lepton_approvals_pending`."""

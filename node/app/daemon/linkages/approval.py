@@ -34,6 +34,7 @@ from node.app.daemon.vote_first import require_vote
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
 from node.app.text.timestamps import until_text
+from node.app.text.words import word
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.errors import ExplainedError
@@ -123,7 +124,9 @@ class LinkageApprovals:
         require_vote(self.state)
         terms = parse_terms(self.org, proposal)
         if terms.partner not in members_at_head(self.state).keys:
-            raise OperatorRefusal(f"{terms.partner} is not a member; to list them: lepton network members")
+            raise OperatorRefusal(
+                Message.of("{org} is not a member; to list them: lepton network members", org=terms.partner)
+            )
         return terms
 
     def _open(self, id_: Digest) -> Linkage:
@@ -136,7 +139,9 @@ class LinkageApprovals:
         if self.org not in record.terms.parties:
             raise OperatorRefusal(f"only {' and '.join(record.terms.parties)} decide on this linkage")
         if not record.is_open:
-            raise OperatorRefusal(f"the linkage was {record.state.name.lower()}; propose a new one")
+            raise OperatorRefusal(
+                Message.of("the linkage was {state}; propose a new one", state=word(record.state.name.lower()))
+            )
         self.decisions.seen.require(name_of(id_), encode(record.terms))
         return record
 
@@ -163,11 +168,13 @@ class LinkageApprovals:
         id_ = Digest(bytes.fromhex(options.repeat_under))
         record = agreements.agreement(view(self.state, agreements.NAME), id_)
         if record is None or record.withdrawn is not None or record.terms.expires_ms <= head(self.state).time_ms:
-            raise OperatorRefusal(f"cannot approve repeats: agreement {id_.hex()[:8]} is unknown, or has ended")
+            raise OperatorRefusal(
+                Message.of("cannot approve repeats: agreement {id} is unknown, or has ended", id=id_.hex()[:8])
+            )
         self.decisions.seen.require(Name.of(Kind.AGREEMENT, id_), encode(record.terms))
         choices = Choices(source, 0, options.name, options.columns)
         if why := why_not_covered(record.terms, terms, choices):
-            raise OperatorRefusal(f"cannot approve repeats: {why}")
+            raise OperatorRefusal(Message.of("cannot approve repeats: {reason}", reason=why))
         exclusions = exclusion_count(self.decisions.journal.read(), choices)
         purpose = await asyncio.to_thread(self.data.purpose_of, source)
         return Repeats(id_, record.terms.expires_ms, choices, purpose, exclusions)
@@ -176,11 +183,15 @@ class LinkageApprovals:
         """The latest version of one of this member's data sets, or that in `NAME@NUMBER`, if it may be linked."""
         data, number = split_version(data_set)
         if data_owner(data) != self.org:
-            raise OperatorRefusal(f"a linkage needs one of your own data sets, as {self.org}/NAME, but got {data}")
+            raise OperatorRefusal(
+                Message.of(
+                    "a linkage needs one of your own data sets, as {org}/NAME, but got {data}", org=self.org, data=data
+                )
+            )
         selection, _ = await self.chooser.data_set(data, b"", "", number)
         assert selection.root is not None, "only old records lack it"
         if why := self.agent.why_paused() or self.data.why_not(data, selection.root):
-            raise OperatorRefusal(f"cannot link {data}: {why}")
+            raise OperatorRefusal(Message.of("cannot link {data}: {reason}", data=data, reason=why))
         return IdSource(data, selection.number, selection.root, id_columns, read_as)
 
     async def _approve(self, id_: Digest, checked: _Checked) -> Outcome:
@@ -235,7 +246,7 @@ def _without_codes(read_as: Sequence[str]) -> list[str]:
 def _require_unfinished(journal: Journal, id_: Digest) -> None:
     permit = journal.last(name_of(id_))
     if permit is not None and permit.expires_ms == FINISHED:
-        raise OperatorRefusal("the linkage is done; to link the data again, propose a new one")
+        raise OperatorRefusal(Message.of("the linkage is done; to link the data again, propose a new one"))
 
 
 def _decision(id_: Digest, checked: _Checked) -> Decision:
@@ -245,7 +256,14 @@ def _decision(id_: Digest, checked: _Checked) -> Decision:
     content = [encode(checked.terms), encode(choices)]
     if checked.repeats is not None:
         until = until_text(checked.repeats.until_ms)
-        terms += (("repeats", f"without a person, under agreement {options.repeat_under[:16]}, until {until}"),)
+        terms += (
+            (
+                "repeats",
+                Message.of(
+                    "without a person, under agreement {id}, until {until}", id=options.repeat_under[:16], until=until
+                ),
+            ),
+        )
         content.append(encode(checked.repeats))
     return Decision(
         kind="linkage",

@@ -26,6 +26,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.vaults import registration
 from node.base.codec import encode
 from node.base.machine import memory_file
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.sandbox.extra_files import digest_of
 from node.base.table_formats import TABLE_KINDS
@@ -56,10 +57,13 @@ class LinkageData:
     def why_not(self, data: str, root: Digest) -> str | None:
         """Why no linkage may use this version of one of this member's data sets."""
         if not allows_linkage(self.gate.policy):
-            return f"{Refusal.NO_LINKAGE.value}; to change that, set allow_linkage = true under [egress] in node.toml"
+            return Message.of(
+                "{refusal}; to change that, set allow_linkage = true under [egress] in node.toml",
+                refusal=Refusal.NO_LINKAGE.value,
+            )
         statuses = Statuses(self.folder, self.gate.org, self.state)
         if statuses.has_budget(data):
-            return f"{data} has a privacy budget, and a linkage is not differentially private"
+            return Message.of("{data} has a privacy budget, and a linkage is not differentially private", data=data)
         return statuses.of_version(data, root, Action.SHARE).reason or None
 
     @asynccontextmanager
@@ -142,9 +146,17 @@ class LinkageData:
         records, name = self.vault().records_of(source.data)
         version = records.find(name, source.root)
         if version is None:
-            raise LinkageError(f"version {source.number} of {source.data} is no longer in the vault")
+            raise LinkageError(
+                Message.of(
+                    "version {number} of {data} is no longer in the vault", number=source.number, data=source.data
+                )
+            )
         if version.kind not in TABLE_KINDS.values():
-            raise LinkageError(f"{source.data} has the type {version.kind}, but a linkage needs a table")
+            raise LinkageError(
+                Message.of(
+                    "{data} has the type {kind}, but a linkage needs a table", data=source.data, kind=version.kind
+                )
+            )
         return version
 
     def _target(self, id_: Digest, terms: Terms, choices: Choices) -> Target:

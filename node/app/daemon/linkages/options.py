@@ -6,6 +6,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, Field, ValidationError
 
 from node.analytics.linkage.messages import QUOTA_MAX
+from node.base.messages import Message
 from node.base.read_hints import REDCAP_CHOICES
 from node.base.types import OrgId, is_data_name
 from node.edge.rpc import OperatorRefusal
@@ -51,18 +52,22 @@ def parse_options(org: OrgId, terms: Terms, given: Mapping[str, Any]) -> Options
     options = _parse(Options, given)
     if len(options.id_columns) != len(terms.fields):
         labels = ", ".join(field.label for field in terms.fields)
-        raise OperatorRefusal(f"give one --id for each part of the linkage's id, in this order: {labels}")
+        raise OperatorRefusal(
+            Message.of("give one --id for each part of the linkage's id, in this order: {labels}", labels=labels)
+        )
     if options.columns and terms.purpose is not Purpose.MATCH:
-        raise OperatorRefusal("only a match takes --columns; remove it")
+        raise OperatorRefusal(Message.of("only a match takes --columns; remove it"))
     if options.repeat_under and org != terms.partner:
-        raise OperatorRefusal("only the partner approves repeats in advance; remove --repeat-under")
+        raise OperatorRefusal(Message.of("only the partner approves repeats in advance; remove --repeat-under"))
     if not _gets_data_set(org, terms):
         if options.name:
-            raise OperatorRefusal("this linkage gives you no new data set; remove --name")
+            raise OperatorRefusal(Message.of("this linkage gives you no new data set; remove --name"))
     elif not is_data_name(options.name):
-        raise OperatorRefusal("name the new data set with --name, in a-z, 0-9, '.', '-' and '_'")
+        raise OperatorRefusal(Message.of("name the new data set with --name, in a-z, 0-9, '.', '-' and '_'"))
     elif terms.purpose is Purpose.DEDUPLICATE and any(hint.startswith(REDCAP_CHOICES) for hint in options.read_as):
-        raise OperatorRefusal("a deduplicated data set keeps all forms and events; remove --read-as form= and event=")
+        raise OperatorRefusal(
+            Message.of("a deduplicated data set keeps all forms and events; remove --read-as form= and event=")
+        )
     return options
 
 

@@ -30,6 +30,7 @@ from node.app.folder.vaults import latest_record
 from node.app.text.purposes import is_same_purpose
 from node.base.codec import encode
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.base.ports import Writes
 from node.base.types import Digest, Height
 from node.core.permits import Journal, Kind, Permit, gate
@@ -88,7 +89,11 @@ class RepeatAgent(Capability):
     def why_deferred(self, id_: Digest) -> str:
         """Why a linkage needs a person although its repeats were approved; empty otherwise."""
         deferral = self._deferrals.get(id_)
-        return "" if deferral is None else f"your daemon did not approve this repeat, because {deferral.reason}"
+        return (
+            ""
+            if deferral is None
+            else Message.of("your daemon did not approve this repeat, because {reason}", reason=deferral.reason)
+        )
 
     async def _answer(self, repeat: _Repeat) -> None:
         if not repeat.is_decided():
@@ -145,10 +150,17 @@ class _Repeat:
         source = await approvals.source(approved.source.data, approved.source.columns, approved.source.read_as)
         purpose = await asyncio.to_thread(approvals.data.purpose_of, source)
         if not is_same_purpose(purpose, repeats.purpose):
-            raise OperatorRefusal(f"version {source.number} of {source.data} has another purpose: {purpose}")
+            raise OperatorRefusal(
+                Message.of(
+                    "version {number} of {data} has another purpose: {purpose}",
+                    number=source.number,
+                    data=source.data,
+                    purpose=purpose,
+                )
+            )
         derivations = Derivations(approvals.data.folder, approvals.org, self._journal().lineage)
         if await asyncio.to_thread(derivations.is_behind, source.data, source.root):
-            raise OperatorRefusal(f"{source.data} is out of date")
+            raise OperatorRefusal(Message.of("{data} is out of date", data=source.data))
         record = partial(AuditTrail(approvals.data.folder).require, actor=None, linkage=self.id, data=source.data)
         await asyncio.to_thread(record, "data-reviewed")
         async with approvals.data.loaded(self.terms, source, approved.columns) as (_, summary):

@@ -5,7 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from node.app.consent.datasets.linkage_results import LinkageResults, NewDataSet, ResultLost
+from node.app.consent.datasets.linkage_results import LinkageResults, NewDataSet, Result, ResultLost
 from node.app.consent.entries.ids import only_id
 from node.app.consent.entries.linkage_repeats import repeat_permit_of, repeats_of
 from node.app.consent.entries.linkages import RESTORED, choices_of, ids_tested, name_of, shown_linkage
@@ -17,12 +17,14 @@ from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.linkages.agent import LinkageAgent
 from node.app.daemon.linkages.repeats import RepeatAgent
 from node.app.daemon.queries import Query
+from node.app.text.words import word
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.core.permits import Journal, Permit
 from node.core.permits.journal import FINISHED
+from node.core.permits.lineage import Lineage
 from node.edge.rpc import LISTED_MAX, OperatorRefusal, topics
 from node.edge.rpc import linkage_shapes as shapes
 from node.engine.capability import Capability
@@ -94,19 +96,21 @@ class LinkageReport(Capability):
         journal = self.journal.read()
         permit = journal.last(name_of(id_))
         if permit is not None and permit.terms != encode(record.terms):
-            return _Situation("blocked", "the ledger shows other terms than you approved, so it may be forged")
+            return _Situation(
+                "blocked", Message.of("the ledger shows other terms than you approved, so it may be forged")
+            )
         if permit is not None and permit.expires_ms == FINISHED:
             return _Situation("done")
         if not record.is_open:
             ending: shapes.LinkageState = "refused" if record.state is State.REFUSED else "stopped"
-            return _Situation(ending, f"{ending} by {record.ended_by}" + (record.why and f": {record.why}"))
+            return _Situation(ending, _ended_by(ending, record.ended_by, record.why))
         stop = journal.stop(name_of(id_))
         if stop is not None and stop.reason != RESTORED:
-            return _Situation("stopped", f"stopped by {self.org}: {stop.reason}")
+            return _Situation("stopped", _ended_by("stopped", self.org, stop.reason))
         if self.org not in record.approved:
             return _Situation("approved" if record.state is State.APPROVED else "proposed")
         if permit is None or stop is not None:
-            why = "this member has no permit for it" if stop is None else RESTORED
+            why = Message.of("this member has no permit for it") if stop is None else word(RESTORED)
             remedy = Message.of(
                 "{why}. It may have finished, which the ledger doesn't record. Only if {peer} still waits for it, "
                 "run: {lepton linkage approve} {id}",
@@ -125,7 +129,7 @@ class LinkageReport(Capability):
         if why := self.agent.why_blocked(permit):
             return _Situation("blocked", why)
         if peer not in members_at_head(self.pending).keys:
-            return _Situation("blocked", f"{peer} is no longer a member; stop the linkage")
+            return _Situation("blocked", Message.of("{org} is no longer a member; stop the linkage", org=peer))
         if record.state is State.PROPOSED:
             return _Situation("proposed")
         run = self.agent.run_of(id_)
@@ -148,7 +152,22 @@ class LinkageReport(Capability):
             "data_set": new.data,
             "version": new.number,
             "rows": None if result.new is None else new.rows,
+            "is_outdated": _has_opt_outs(self.journal.read().lineage, id_, result),
         }
+
+
+def _ended_by(ending: str, org: str | None, why: str) -> str:
+    return Message.of("{ending} by {org}", ending=word(ending), org=org) + (why and f": {why}")
+
+
+def _has_opt_outs(lineage: Lineage, id_: Digest, result: Result) -> bool:
+    """Whether an opt-out has retired the version that was linked, or the one that the linkage stored."""
+    if lineage.retired_by(result.source.root):
+        return True
+    if result.new is None or (data := result.new.data) is None:
+        return False
+    steps = (lineage.derivation(data, root) for exclusion in lineage.exclusions(data) for root in exclusion.retired)
+    return any(step is not None and step.sources[0].linkage == id_ for step in steps)
 
 
 def _summary(id_: Digest, record: Linkage, situation: _Situation) -> shapes.LinkageSummary:

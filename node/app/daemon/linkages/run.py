@@ -109,11 +109,13 @@ class Run:
             try:
                 await self._finish(await self._committed_result())
             except PeerError as error:
-                self._fail(f"{self._peer} broke the protocol: {error}. {self._remedy('To try again')}")
+                self._fail(
+                    self._with_retry(Message.of("{org} broke the protocol: {error}", org=self._peer, error=error))
+                )
             except ResultLost as error:
                 self._fail(str(error))
             except (ExplainedError, OperatorRefusal, OSError) as error:
-                self._fail(f"{error}. {self._remedy('To try again')}")
+                self._fail(self._with_retry(str(error)))
 
     async def _committed_result(self) -> Result:
         for _ in range(ATTEMPTS_MAX):
@@ -125,7 +127,7 @@ class Run:
                 log.info("linkage attempt abandoned", linkage=self._id.hex(), peer=self._peer)
             finally:
                 self._attempt = None
-        raise LinkageError(f"{self._peer} has left {ATTEMPTS_MAX} attempts unfinished")
+        raise LinkageError(Message.of("{org} has left {count} attempts unfinished", org=self._peer, count=ATTEMPTS_MAX))
 
     async def _await_peer(self) -> Result | None:
         """Returns None once an attempt can succeed, or else the result of one that has."""
@@ -151,7 +153,7 @@ class Run:
         self._show("running")
         async with self._data.loaded(self._terms, self._choices.source) as (worker, summary):
             if summary.ids != self._choices.ids:
-                raise LinkageError("the data set now has another number of ids than it had at the approval")
+                raise LinkageError(Message.of("the data set now has another number of ids than it had at the approval"))
             attempt = self._attempt = _Attempt(self._channel.nonce())
             peer = await self._pair(attempt)
             assert peer.ids is not None, "a member that pairs has a list"
@@ -233,8 +235,11 @@ class Run:
             return committed
         if peer.is_committed:
             raise ResultLost(
-                f"{self._peer} has finished this linkage, but this member lacks its own result, as after a restore "
-                "from a backup: stop it, and propose a new one"
+                Message.of(
+                    "{org} has finished this linkage, but this member lacks its own result, as after a "
+                    "restore from a backup: stop it, and propose a new one",
+                    org=self._peer,
+                )
             )
         return None
 
@@ -242,7 +247,9 @@ class Run:
         self._show("running")
         self.progress = 1.0
         if not self.can_use(result):
-            raise ResultLost("the linkage ran on other data than is approved now: stop it, and propose a new one")
+            raise ResultLost(
+                Message.of("the linkage ran on other data than is approved now: stop it, and propose a new one")
+            )
         if self._choices.name and not result.is_done:
             matches = await asyncio.to_thread(self._results.matches, self._id, result.attempt)
             result = replace(result, new=await self._data.store(self._id, self._terms, self._choices, matches))
@@ -257,7 +264,7 @@ class Run:
             if waited_s > WAIT_S_MAX:
                 return
             if (peer := await self._channel.status()) is None:
-                self.reason = f"{self._peer} does not answer"
+                self.reason = Message.of("{org} does not answer", org=self._peer)
             else:
                 self.reason = ""
                 yield peer
@@ -269,15 +276,27 @@ class Run:
         if peer.ids is not None and peer.ids > quota_left:
             needed = ids_tested(self._gate.journal.read(), self.permit) + peer.ids
             reasons.append(
-                f"{self._peer} has {peer.ids:,} ids, but your quota {_allowance('it', quota_left)}. "
-                f"{self._remedy('To allow an attempt')} --ids-max {needed}"
+                Message.of(
+                    "{org} has {ids:,} ids, but your quota {allowance}. To allow an attempt, run: "
+                    "{lepton linkage approve} {id} --ids-max {needed}",
+                    org=self._peer,
+                    ids=peer.ids,
+                    allowance=_allowance("it", quota_left),
+                    id=self._id.hex()[:8],
+                    needed=needed,
+                )
             )
         if self._choices.ids > peer.quota_left:
             reasons.append(
-                f"You have {self._choices.ids:,} ids, but the quota of {self._peer} "
-                f"{_allowance('you', peer.quota_left)}. Ask it to approve the linkage again with a higher --ids-max."
+                Message.of(
+                    "You have {ids:,} ids, but the quota of {org} {allowance}. Ask it to approve the "
+                    "linkage again with a higher --ids-max.",
+                    ids=self._choices.ids,
+                    org=self._peer,
+                    allowance=_allowance("you", peer.quota_left),
+                )
             )
-        return "\n".join(reasons)
+        return Message("\n").join(reasons)
 
     def _quota_left(self) -> int:
         """By the latest approval, which may have raised the quota."""
@@ -285,11 +304,15 @@ class Run:
         permit = journal.last(self.permit.name) or self.permit
         return max(0, (permit.quota or 0) - ids_tested(journal, permit))
 
-    def _remedy(self, purpose: str) -> str:
-        return Message.of("{purpose}, run: {lepton linkage approve} {id}", purpose=purpose, id=self._id.hex()[:8])
+    def _with_retry(self, cause: str) -> str:
+        return Message.of(
+            "{cause}. To try again, run: {lepton linkage approve} {id}", cause=cause, id=self._id.hex()[:8]
+        )
 
     def _show_waiting(self) -> None:
-        self._show("waiting", f"{self._peer} is offline, or cannot run it now; its operator can see why")
+        self._show(
+            "waiting", Message.of("{org} is offline, or cannot run it now; its operator can see why", org=self._peer)
+        )
 
     def _show(self, state: LinkageState, reason: str = "") -> None:
         self.state = state
@@ -302,13 +325,13 @@ class Run:
 
     def _on_bug(self, error: Exception) -> None:
         log.error("unexpected error", part="linkage", exc_info=error)
-        self._fail(f"an unexpected error occurred; see the daemon's log. {self._remedy('To try again')}")
+        self._fail(self._with_retry(Message.of("an unexpected error occurred; see the daemon's log")))
 
 
 def _allowance(tester: str, quota_left: int) -> str:
     if quota_left == 0:
-        return "is used up"
-    return f"lets {tester} test only {quota_left:,} more"
+        return Message.of("is used up")
+    return Message.of("lets {tester} test only {count:,} more", tester=tester, count=quota_left)
 
 
 async def _polls() -> AsyncIterator[float]:

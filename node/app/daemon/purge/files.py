@@ -14,6 +14,7 @@ from typing import Final
 
 from node.app.folder.program_files import job_logs, shared_store
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.sandbox.output_folder import OutputFolder
 from node.base.types import Digest
 from node.edge.rpc.purge_shapes import PurgedPath
@@ -119,4 +120,4 @@ def _delete(path: Path) -> None:
 def _require_no_link(path: Path) -> None:
     """Deleting only the link would leave the files, and its target may hold others."""
     if path.is_symlink():
-        raise OSError(f"{path} is a symbolic link, so delete its target and the link yourself")
+        raise OSError(Message.of("{path} is a symbolic link, so delete its target and the link yourself", path=path))

@@ -30,6 +30,7 @@ from node.app.daemon.purge.task_files import (
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
 from node.app.text.keep_until import day_before
+from node.app.text.words import word
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
@@ -134,7 +135,9 @@ class Purger(Capability):
             async with self._lock:
                 yield
         except OSError as error:
-            raise OperatorRefusal(f"cannot purge {id_.hex()[:SHORT_ID_DIGITS]}: {error}. Then try again") from error
+            raise OperatorRefusal(
+                Message.of("cannot purge {id}: {error}. Then try again", id=id_.hex()[:SHORT_ID_DIGITS], error=error)
+            ) from error
 
     async def _purge(self, id_: Digest, dry_run: bool, confirmed: str) -> Purge:
         # By the block time, after which the ledger accepts no query. This machine's clock may have jumped.
@@ -193,7 +196,11 @@ class Purger(Capability):
             unsettled = unsettled_tasks(journal, head(self._state).time_ms)
             active = [*tasks.active(book, self._org), *(one for one in unsettled if tasks.task(book, one) is None)]
             files = await asyncio.to_thread(task_files, store, journal, id_, active)
-            yield files if is_free else replace(files, waits_for=[*files.waits_for, "a task that is being proposed"])
+            yield (
+                files
+                if is_free
+                else replace(files, waits_for=[*files.waits_for, Message.of("a task that is being proposed")])
+            )
 
     async def _delete(
         self, report: Purge, stems: dict[Digest, list[str]], stored: list[Stored], keep_until: str | None = None
@@ -226,7 +233,7 @@ class Purger(Capability):
     def _awaited(self, scope: Scope) -> list[str]:
         awaited = list(users_of(self._shown(), scope))
         if self._is_finishing(scope.id):
-            awaited.append(f"job {scope.id.hex()[:SHORT_ID_DIGITS]} to finish at this member")
+            awaited.append(Message.of("job {id} to finish at this member", id=scope.id.hex()[:SHORT_ID_DIGITS]))
         return awaited
 
     def _sweep(self) -> None:
@@ -244,8 +251,11 @@ class Purger(Capability):
 def _require_confirmed(report: Purge, confirmed: str) -> None:
     if confirmed and _has_grown(report, confirmed):
         raise OperatorRefusal(
-            f"nothing was deleted, because the {report['kind']} has other files or versions than those that you "
-            "confirmed. Purge it again to review them"
+            Message.of(
+                "nothing was deleted, because the {kind} has other files or versions than those that you "
+                "confirmed. Purge it again to review them",
+                kind=word(report["kind"]),
+            )
         )
 
 

@@ -110,16 +110,16 @@ def users_of(shown: Shown, scope: Scope) -> Iterator[str]:
     for query in training.open_queries(jobs):
         has_approved = any(approval.org == shown.org for approval in query.approvals)
         if query.study in scope.versions and owns_files(shown.org, query):
-            yield f"query {_short(query.id)}, which has not ended"
+            yield Message.of("query {id}, which has not ended", id=_short(query.id))
         elif has_approved and validated_id(query) == scope.id:
-            yield f"query {_short(query.id)}, which validates the model"
+            yield Message.of("query {id}, which validates the model", id=_short(query.id))
     if scope.kind == "study":
         return
     permits = [permit for permit in shown.journal.unfinished() if permit.name.kind in (Kind.JOB, Kind.PROPOSAL)]
     for id_ in dict.fromkeys(id_in(permit.name.subject) for permit in permits):
         other = training.job(jobs, id_)
         if other is not None and _is_open(other) and start_digest(other) in scope.models:
-            yield f"job {_short(id_)}, which continues from the model"
+            yield Message.of("job {id}, which continues from the model", id=_short(id_))
 
 
 def _study_scope(shown: Shown, study: StudyView, now_ms: int) -> Scope:
@@ -135,8 +135,11 @@ def _study_scope(shown: Shown, study: StudyView, now_ms: int) -> Scope:
     if any(has_other_terms(shown.journal, version) for version in (study, *replaced)):
         # The terms name the earlier version, so forged ones could add a study that nobody has asked to purge.
         raise OperatorRefusal(
-            f"the ledger's terms of study {_short(study.id)} or of an earlier version differ from those that this "
-            "member has approved, so nothing was deleted. Run: lepton doctor"
+            Message.of(
+                "the ledger's terms of study {id} or of an earlier version differ from those that this "
+                "member has approved, so nothing was deleted. Run: lepton doctor",
+                id=_short(study.id),
+            )
         )
     versions = [version.id for version in (study, *replaced)]
     queries = _queries_of(shown, versions)

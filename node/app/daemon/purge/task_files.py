@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from node.app.consent.entries.shown import id_in
 from node.app.daemon.purge.files import Stored, delete
 from node.base.codec import decode
+from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name
 from node.engine.tasks import TaskStore
@@ -39,7 +40,9 @@ def task_files(store: TaskStore, journal: Journal, id_: Digest, active: Iterable
     stored = [Stored(path, id_.hex(), "input") for path in store.inputs.copies(unneeded)]
     for task in sorted(family):
         stored += [Stored(path, task.hex(), content) for path, content in store.folders_of(task).items()]
-    waits_for = [f"task {_named([task])} to finish at this member" for task in sorted(family & running)]
+    waits_for = [
+        Message.of("task {id} to finish at this member", id=_named([task])) for task in sorted(family & running)
+    ]
     return TaskFiles(tuple(sorted(family)), stored, waits_for, _notes(family - {id_}, set(inputs), others))
 
 
@@ -76,9 +79,13 @@ def _inputs_of(store: TaskStore, journal: Journal, task: Digest) -> list[str]:
 def _notes(relatives: set[Digest], inputs: set[str], others: Mapping[Digest, set[str]]) -> list[str]:
     notes = []
     if relatives:
-        notes.append(f"A task is purged together with its retries, so this includes: {_named(relatives)}.")
+        notes.append(
+            Message.of("A task is purged together with its retries, so this includes: {ids}.", ids=_named(relatives))
+        )
     if sharing := [task for task, needed in others.items() if needed & inputs]:
-        notes.append(f"Some inputs stay until these other tasks succeed or are purged: {_named(sharing)}.")
+        notes.append(
+            Message.of("Some inputs stay until these other tasks succeed or are purged: {ids}.", ids=_named(sharing))
+        )
     return notes
 
 

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from node.base.messages import Message
 from node.core.permits.slots.slot import Slot
 
 
@@ -51,7 +52,7 @@ class InputSlot(Slot):
 
     def describe(self, work: str) -> str:
         if self.training_round == 0:
-            return f"statistics for {work} {self.job.hex():.8}"
+            return Message.of("statistics for {work} {job:.8}", work=work, job=self.job.hex())
         return Slot.describe(self, work)
 
 

@@ -6,6 +6,8 @@ from functools import cache
 from string import Formatter
 from typing import Any, ClassVar, Final, NewType, Self
 
+from node.base.messages import Message
+
 SlotKey = NewType("SlotKey", str)
 """What the journal stores. Only `Slot.key` makes one."""
 
@@ -44,7 +46,7 @@ class Slot:
 
     def describe(self, work: str) -> str:
         """What has left, or what was recorded."""
-        return self.DESCRIPTION.format(work=work, **self._values())
+        return Message.of(self.DESCRIPTION, work=work, **self._values())
 
     def _values(self) -> dict[str, str]:
         return {field.name: _formatted(field.type, getattr(self, field.name)) for field in fields(self)}

@@ -8,12 +8,14 @@ import os
 import stat
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
+from node.api.arguments import parse_moment
 from node.app.admin.audit_report import Report
 from node.app.folder import audit_trail
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
@@ -304,4 +306,30 @@ async def test_filters_by_person_and_time_and_refuses_what_would_look_empty(trai
     with pytest.raises(InvalidArgument, match="no data or file patiens"):
         await read(data="patiens")
     with pytest.raises(InvalidArgument, match="period is empty"):
-        await read(since="2027-01-01", until="2027-01-01")
+        await read(since="2027-01-02", until="2027-01-01")
+    with pytest.raises(InvalidArgument, match="period is empty"):
+        await read(since="2027-01-01T12:00", until="2027-01-01T12:00")
+    with pytest.raises(InvalidArgument, match="no organisation sooth"):
+        await read(org="sooth")
+    with pytest.raises(InvalidArgument, match="no person anne"):
+        await read(person="anne")
+
+
+async def test_a_period_spans_the_files_of_its_days_and_equal_dates_mean_that_day(trail, monkeypatch):
+    moments = ["01T23:59:59.999", "02T00:00:00", "02T23:59:59.999", "03T00:00:00", "04T12:00:00"]
+    for moment in moments:
+        time_ns = parse_moment(f"2027-03-{moment}") * 1_000_000
+        monkeypatch.setattr(
+            audit_trail, "time", SimpleNamespace(time_ns=partial(int, time_ns), monotonic=time.monotonic)
+        )
+        trail.record(moment)
+
+    async def events(since, until):
+        report = await member_of(trail).audit.trail(since=f"2027-03-{since}", until=f"2027-03-{until}")
+        assert report["damage"] == []
+        return [entry["event"] for entry in report["entries"]]
+
+    assert len(trail.files()) == 4
+    assert await events("02", "02") == moments[1:3]
+    assert await events("02", "04") == moments[1:4]
+    assert await events("01", "05") == moments

@@ -1,0 +1,233 @@
+"""A data-protection officer's work in the dashboard: audits, permits, opt-outs, lineage and linkages."""
+
+import html
+import json
+import re
+
+import pytest
+
+from node.api.data_results import retired_text
+from node.app.documents.auditfile import audit_in, check_readable, readable_audit
+from node.app.text.timestamps import iso
+from node.base.codec import encode
+from node.edge.rpc.actor import Actor, acting_as
+from node.ledger.audit import verify_audit
+from node.ledger.contracts import access, rules
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
+from node.ledger.system import head
+from node.testing.cluster import WAIT_S
+from node.web import pages
+from tests.members.test_opt_out import owner
+from tests.members.test_opt_out_elsewhere import share_held_keys
+from tests.members.test_stop_remains import joined
+from tests.members.test_web import dashboard
+from tests.members.test_web_access import signed_in
+from tests.tools.linkage_members import BANK, INSURER, id_of, linkers
+from tests.tools.sharing import PURPOSE, add_rows, fetched, grant
+from tests.tools.study_cluster import study_cluster
+
+CHINESE = {"Accept-Language": "zh"}
+
+
+@pytest.fixture(autouse=True)
+def fresh_pages(monkeypatch):
+    monkeypatch.setattr(pages, "FRESH_S", 0)
+
+
+def text_of(page):
+    """What a reader sees of a page's main content, without code and without the ledger's own English."""
+    main = re.search(r"(?s)<main.*</main>", page)[0]
+    prose = re.sub(r'(?s)<code.*?</code>|<span lang="en">.*?</span>', "|", main)
+    return " ".join(html.unescape(re.sub(r"</?(?:span|a|strong)\b[^>]*>", "", prose)).split())
+
+
+def visible(page):
+    return " ".join(re.sub(r"<[^>]*>", " | ", text_of(page)).split())
+
+
+def assert_chinese(page):
+    assert re.findall(r"[A-Za-z]{2,} [A-Za-z]+ [A-Za-z]{2,}| --[a-z]+|lepton [a-z]+", visible(page)) == []
+
+
+async def read(browser, path):
+    """The English text of a page, which must also be wholly Chinese for a Chinese reader."""
+    assert_chinese((await browser.open(path, **CHINESE))[2])
+    status, _, page = await browser.open(path)
+    assert status == 200, page
+    return visible(page)
+
+
+async def submit(browser, action, fields):
+    """Submit a form and confirm it, in Chinese. Returns the text of the outcome."""
+    status, _, question = await browser.open(f"/do/{action}", fields, **CHINESE)
+    assert status == 200, visible(question)
+    assert_chinese(question)
+    seen = re.search(r'name="_seen" value="(\w+)"', question)[1]
+    status, headers, outcome = await browser.open(f"/do/{action}", {**fields, "_seen": seen}, **CHINESE)
+    if status == 303:
+        status, _, outcome = await browser.open(headers["Location"], **CHINESE)
+    assert status == 200, visible(outcome)
+    assert_chinese(outcome)
+    return visible(outcome)
+
+
+async def decide(member, method, call):
+    """Submit a call on access rules as an operator does, so that the audit trail records it."""
+    with acting_as(Actor("ann", "dashboard")):
+        outcome = await member.up.backend.submit("rules", method, encode(call), WAIT_S)
+    assert outcome.accepted, outcome.reason
+    return outcome.transaction
+
+
+def allowing(*names):
+    return rules.RuleSet("open", names, (), (), rules.Otherwise(rules.Outcome.ALLOW, ""))
+
+
+async def test_a_wrong_audit_filter_is_explained_on_its_form_and_permits_are_filtered(tmp_path):
+    async with joined(tmp_path, 2) as (cluster, _), dashboard(cluster) as (m1, login, admin):
+        persons = await grant(cluster, "m1/persons", "m2", Operation.DOWNLOAD)
+        visits = await grant(cluster, "m1/visits", "m2", Operation.TRAIN)
+        viewer = await signed_in(m1, login, "vic")
+
+        for browser, query, error in (
+            (admin, "data=persns", "no data or file persns"),
+            (admin, "org=m9", "no organisation m9"),
+            (admin, "person=nobody", "no person nobody"),
+            (admin, "since=2027-02-30", "is not a date"),
+            (viewer, "data=persns", "no data set m1/persns"),
+            (viewer, "data=persons&since=2027-01-02&until=2027-01-01", "the period is empty"),
+        ):
+            assert error in await read(browser, f"/history/audit?{query}")
+            page = (await browser.open(f"/history/audit?{query}"))[2]
+            assert all(f'value="{value}"' in page for value in re.findall(r"=([^&]+)", query))
+
+        refused = await cluster["m2"].submit("access", "grant", encode(access.Grant(persons)))
+        await cluster.until_height(refused.height)
+        await read(viewer, f"/history/blocks/{refused.height}")
+        await read(viewer, f"/history/transactions/{refused.receipt.transaction.hex()}")
+
+        page = (await admin.open("/permits?data=m1/visits&org=m2"))[2]
+        assert (visits.hex() in page, persons.hex() in page) == (True, False)
+        assert "No permit in force matches the filter" in await read(admin, "/permits?kind=job")
+        await read(admin, "/permits?all=yes")
+        await read(admin, f"/permits?id={persons.hex()}")
+
+
+@pytest.mark.tier("release")
+async def test_the_audit_of_a_period_has_its_grants_and_closed_rules_but_no_other_transaction(tmp_path):
+    async with joined(tmp_path, 2) as (cluster, member), dashboard(cluster) as (m1, _, admin):
+        earlier = await grant(cluster, "m1/persons", "m2", Operation.DOWNLOAD)
+        await decide(m1, "deploy", rules.Deploy(allowing("persons", "visits")))
+        start_ms = max(head(m1.up.store.state).time_ms, cluster.clock.now().wall_ms) // 1000 * 1000 + 1000
+        await cluster.until(lambda: cluster.clock.now().wall_ms > start_ms)
+        upgrade = await decide(m1, "upgrade", rules.Upgrade(allowing("visits"), 0))
+        rule = next(permit for permit in await member.permits.list() if "version 2" in permit["title"])
+        await read(admin, f"/permits?id={rule['id']}")
+        await member.permits.stop(rule["id"])
+        await cluster.until(lambda: rules.schedule_of(view(m1.up.store.state, rules.NAME), "m1/open").versions == 3)
+        query = f"data=persons&since={iso(start_ms)}"
+
+        page = visible((await admin.open(f"/history/audit?{query}"))[2])
+        file = json.loads((await admin.open(f"/history/audit/file?{query}"))[2])
+
+        assert "No grants" not in page
+        assert "rules closed for: " in page, "in the trail"
+        assert "rules closed for this data set" in page, "in the ledger's report"
+        assert [row["call"] for row in file["transactions"]] == ["rules.upgrade", "rules.upgrade"]
+        assert file["transactions"][0]["transaction"] == upgrade.hex()
+        assert [use["basis"] for use in file["access"]] == [earlier.hex()]
+        verify_audit(cluster.genesis, audit := audit_in(tmp_path, file))
+        check_readable(tmp_path, file, audit)
+        (whole,) = member.ledger.audit(data="visits")
+        calls = [row["call"] for row in readable_audit(whole)["transactions"]]
+        assert calls == ["sharing.register", "rules.deploy", "rules.upgrade", "rules.upgrade"], "the last is the stop"
+        entries = (await member.audit.trail(data="visits", since=iso(start_ms)))["entries"]
+        assert [entry["what"] for entry in entries] == ["Access rules set", "Permit stopped", "Access rules closed"]
+
+
+@pytest.mark.tier("release")
+async def test_an_amendment_without_this_member_is_no_use_of_its_data():
+    async with study_cluster(2) as net, net.cluster["m1"].connect() as member:
+        study = await net.start()
+        await net.ended(await net.ask())
+        await member.studies.allow_without(study.hex())
+        await member.studies.withdraw(study.hex(), "No more.")
+        await net.cluster.until_height(net.cluster["m1"].height)
+        amendment = await net.start(amends=study, owners=("m2",))
+        later = await net.ask()
+        await net.ended(later)
+
+        trail = await member.audit.trail(data="rows.csv")
+        (audit,) = member.ledger.audit(org="m1")
+
+        assert [use["queries"] for use in trail["summary"]] == [1]
+        assert trail["entries"][-1]["event"] == "withdrew-from-study"
+        transactions = {entry.transaction.id for block in audit.blocks for entry in block.entries}
+        assert transactions.isdisjoint({amendment, later})
+
+
+@pytest.mark.tier("release")
+async def test_an_opt_out_from_a_shared_match_shows_everywhere_until_it_is_erased(tmp_path, monkeypatch):
+    async with (
+        linkers(tmp_path, ()) as net,
+        owner(net.cluster[BANK]) as bank,
+        dashboard(net.cluster, org=BANK) as (member, login, admin),
+    ):
+        share_held_keys(monkeypatch, member)
+        linkage = await net.start("match")
+        await net.until(linkage, "done")
+        await net.cluster.until_height(member.height)
+        granted = await grant(net.cluster, "bank/matched", INSURER, Operation.DOWNLOAD)
+        assert (await fetched(net.cluster[INSURER], "bank/matched"))["state"] == "here"
+        assert "before an opt-out" not in await read(admin, f"/linkages/{linkage.hex()}")
+
+        await submit(admin, "data.exclude", {"name": "customers", "column": "nid", "ids[lines]": id_of(20)})
+
+        matched = await bank.data.lineage("matched")
+        (source,) = matched["sources"]
+        assert (matched["version"], source["version"], source["replaces"]) == (2, 2, 1)
+        retired = {"version": 1, "is_stored": True, "is_paused": False, "holders": [INSURER], "replicas": []}
+        assert matched["retired"] == [retired]
+        assert (await bank.data.lineage("matched", version=1))["sources"][0]["is_retired"]
+        assert retired_text(retired) in await read(admin, "/data/lineage?data=customers")
+        assert "bank/customers version 2 (after an opt-out," in await read(admin, "/data/lineage?data=matched")
+        assert "counts are from before an opt-out" in await read(admin, f"/linkages/{linkage.hex()}")
+        overview = visible((await admin.open("/"))[2])
+        assert "retired versions of matched" in overview
+        assert "insurer gets version 2 of bank/matched only if you extend its grant" in overview
+        await read(admin, f"/permits?id={granted.hex()}")
+        await read(admin, "/history/audit?data=customers")
+
+        approver = await signed_in(member, login, "ann", roles=["approver"])
+        assert (await approver.open("/do/data.erase", {"name": "customers"}))[0] == 403
+        assert "insurer" in await submit(admin, "data.erase", {"name": "customers"})
+
+        assert (await bank.data.lineage("matched"))["retired"] == [{**retired, "is_stored": False}]
+        assert [item["kind"] for item in await bank.inbox()] == ["version"]
+        assert (await bank.data.lineage("customers"))["is_stored"]
+        await submit(admin, "permits.confirm", {"permit": granted.hex(), "accept[]": "shows-who-left"})
+
+
+@pytest.mark.tier("release")
+async def test_a_rebuild_that_needs_a_fetch_says_so_and_fetches(tmp_path, monkeypatch):
+    async with joined(tmp_path, 2) as (cluster, member), dashboard(cluster) as (m1, _, admin):
+        share_held_keys(monkeypatch, m1)
+        await add_rows(cluster, "m2/labs", "id,level\n1,5\n2,6\n", tmp_path)
+        await grant(cluster, "m2/labs", "m1", Operation.DOWNLOAD)
+        await fetched(m1, "m2/labs")
+        await add_rows(cluster, "m1/rooms", "id,room\n1,7\n2,8\n3,9\n", tmp_path)
+        await member.data.join("rooms", "m2/labs", on="id", name="both", purpose=PURPOSE)
+        await add_rows(cluster, "m2/labs", "id,level\n1,5\n2,6\n3,4\n", tmp_path)
+        await cluster.until_height(cluster["m2"].height)
+
+        assert (await member.data.lineage("both"))["update"] == {
+            "fetches": ["m2/labs"],
+            "linkages": [],
+            "waits_for": [],
+        }
+        assert "must first fetch the new version of m2/labs" in await read(admin, "/data/lineage?data=both")
+        assert "Fetch the data" in await read(admin, "/data/lineage?data=m2/labs")
+
+        assert "3 行" in await submit(admin, "data.rebuild", {"names": "m1/both", "relink": "yes"})
+        assert (await member.data.lineage("both"))["update"] is None

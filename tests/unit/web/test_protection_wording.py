@@ -1,0 +1,44 @@
+"""The audit trail, permits and stops read in Chinese, and keep their English where it is stored."""
+
+import pytest
+
+from node.api.oversight.audit_entries import entry_of, subject_text
+from node.api.oversight.permit_titles import described_title
+from node.app.admin.audit_report import Record
+from node.app.consent.kinds.registry import KINDS, METHODS
+from node.core.permits import Kind
+from node.web.i18n import Translations, catalogue
+
+CHINESE = Translations("zh")
+
+
+def test_every_declared_event_kind_and_stop_is_translated():
+    events = {entry_of(Record(0, method.event, {}))["what"] for method in METHODS.values() if method.event}
+    kinds = {kind.name.lower() for kind in Kind}
+    notes = {text for kind in KINDS.values() for text in (kind.stop_note, kind.renewal_advice) if " " in text}
+
+    assert (events | kinds | notes) - catalogue("zh", "texts").keys() == set()
+
+
+@pytest.mark.parametrize(
+    ("kind", "title", "chinese"),
+    [
+        ("grant", "any use for any purpose", "任何用途"),
+        ("grant", "download, train for care for children", "care for children"),
+        ("rule", "automatic grants by open, version 2", "由 open 第 2 版自动授权"),
+        ("repeat", "repeats of the match of bank with insurer", "重复进行 bank 与 insurer 的匹配"),
+        ("job", "privacy budget", "privacy budget"),
+    ],
+)
+def test_a_title_keeps_its_text_and_only_leptons_words_are_translated(kind, title, chinese):
+    assert described_title(title, kind) == title
+    assert chinese in CHINESE.message(described_title(title, kind))
+
+
+def test_an_entry_is_exported_in_english_and_shown_in_chinese():
+    entry = entry_of(Record(0, "result-read", {"query": "a" * 64, "study": "b" * 64, "name": "Stop", "format": "csv"}))
+
+    shown = CHINESE.message(subject_text(entry["fields"]))
+
+    assert entry["subject"] == "query aaaaaaaa in study bbbbbbbb (Stop), as CSV"
+    assert shown.startswith("研究 bbbbbbbb 中的 查询 aaaaaaaa (Stop)")
