@@ -68,7 +68,8 @@ async def review_step(member: Member, request: Request) -> PageData:
     numeric = [column for column in draft.drafted["inputs"] if column["kind"] == "numeric"]
     codes = [(column["name"], str(code)) for column in numeric for code in column["missing"]]
     facts["remedies"] += [Control("real", f"{name}={code}", name, code) for name, code in codes]
-    advised = controls_for(Message(*draft.drafted["notes"]), "jobs.new")
+    remarks = [remark for column in draft.drafted["inputs"] for remark in column["remarks"]]
+    advised = controls_for(Message(*draft.drafted["notes"], *remarks), "jobs.new")
     facts["remedies"] += [control for control in advised if control not in facts["remedies"]]
     try:
         facts |= await _review(request, member, draft)
