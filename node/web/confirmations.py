@@ -221,13 +221,13 @@ async def _agreement(member: Member, id_: str) -> _Subject:
 async def _request(member: Member, id_: str) -> _Subject:
     request = await member.requests.get(id_)
     name = Message.of("{member} for {data}", member=request["requester"], data=request["data"])
-    return name, _identity(request)
+    return name, {"Id": request["id"][:8], "State": word(request["status"])}
 
 
 async def _permit(member: Member, id_: str) -> _Subject:
     # A stop must also work if the permits cannot be listed.
     with suppress(*EXPLAINED):
-        for permit in await member.permits.list():
+        for permit in await member.permits.list(all=True):
             if permit["id"].startswith(id_):
                 parties = {"Data": ", ".join(permit["data"]), "Recipients": ", ".join(permit["recipients"])}
                 title = described_title(permit["title"], permit["kind"])

@@ -52,8 +52,8 @@ async def test_contract_shows_the_version_in_force_and_can_be_stopped_while_it_r
 
         form = preset((await browser.open("/contracts/m1/rows"))[2], "permits.stop")
         _, _, question = await browser.open("/do/permits.stop", form)
-        if 'name="_seen"' in question:
-            await browser.open("/do/permits.stop", preset(question))
+        assert "automatic grants by rows" in re.search("<h1>.*</h1>", question)[0]
+        await browser.open("/do/permits.stop", preset(question))
         await cluster.until(lambda: not cluster["m1"].up.backend.status()["withdrawals"])
         await assert_shown("closed", 3)
         assert "/do/permits.stop" not in (await browser.open("/contracts/m1/rows"))[2]
