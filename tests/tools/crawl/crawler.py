@@ -36,6 +36,11 @@ class Crawler:
         """The ids on each page that was opened."""
         self._submitted = 0
 
+    @property
+    def pages(self):
+        """The address of each page that was opened."""
+        return list(self._ids)
+
     async def sign_in(self, link):
         assert (await self._client.get(link)).status_code == 200
 

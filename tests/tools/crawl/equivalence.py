@@ -9,10 +9,8 @@ from tests.tools.crawl.checks import operation_of
 ID = re.compile(r"\b[0-9a-f]{8,64}\b")
 REVIEWED = re.compile(r"\.(approve|confirm|grant|sign|support)$")
 """The actions whose confirmation shows the record's terms, and so differs for each."""
-SLOW = ("jobs.new", "models.predict_here")
-"""These start a process, so a brief crawl only compares their forms with the operations' rows."""
-INVITE = "network.invite"
-"""It probes the join port, which an in-process member never opens."""
+SLOW = ("jobs.new", "models.predict_here", "resources.lease")
+"""These start a process or wait, so a brief crawl only compares their forms with the operations' rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +55,7 @@ class Equivalence:
         return self.kinds.get(address, address)
 
     def is_submitted(self, form):
-        action = operation_of(form)
-        return action != INVITE and (self.is_thorough or action not in SLOW)
+        return self.is_thorough or operation_of(form) not in SLOW
 
     def of_form(self, form):
         action = operation_of(form) or form.action

@@ -10,6 +10,9 @@ from tests.tools.crawl.dashboards import dashboard_of
 from tests.tools.crawl.equivalence import Equivalence
 from tests.tools.crawl.report import Report
 
+INVITE = "network.invite"
+"""It is never submitted, because it probes the join port, which an in-process member doesn't open."""
+
 
 class Visitor(NamedTuple):
     org: str
@@ -21,8 +24,11 @@ class Visitor(NamedTuple):
         return f"{self.org}:{self.role}:{self.language}"
 
 
-async def crawl(network, visitors):
-    """Returns the `Report`. The forms come after all links, because some act without a confirmation."""
+async def crawl(network, visitors, unsubmitted=()):
+    """Returns the `Report`. The forms come after all links, because some act without a confirmation.
+
+    The forms of the operations in `unsubmitted` are only compared with their rows.
+    """
     report, crawlers, members = Report(), [], {}
     async with AsyncExitStack() as stack:
         for org in dict.fromkeys(visitor.org for visitor in visitors):
@@ -36,7 +42,7 @@ async def crawl(network, visitors):
             await crawler.sign_in(dashboard.links[visitor.role])
             await crawler.follow_links("/", *equivalence.starts())
             crawlers.append(crawler)
-        acted = set()
+        skipped = {INVITE, *unsubmitted}
         for crawler in crawlers:
-            await crawler.submit_forms(acted)
+            await crawler.submit_forms(skipped)
     return report

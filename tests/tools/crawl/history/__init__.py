@@ -48,7 +48,7 @@ STEPS = (
 
 @asynccontextmanager
 async def network_with_history(scratch):
-    """Yields the `Network`. The test needs the fixtures `inline_statistics` and `forked_programs`."""
+    """Yields the `Network`. It is faster with the fixtures `inline_statistics` and `forked_programs`."""
     cluster = _founded_earlier()
     async with AsyncExitStack() as stack:
         # Rendering the log would take longer than the pages do.

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from unittest.mock import patch
 
 from node.analytics.linkage.client import LinkageWorker
+from node.app.daemon.linkages import agent
 from node.app.daemon.linkages.data import LinkageData
 from tests.tools.crawl.history.network import LENDER, OFFLINE, OWNER, RECIPIENT, SUSPENDED, WAIT_S, WHY
 from tests.tools.linkage_members import inline_request
@@ -25,7 +26,12 @@ def inline_linkages():
             await asyncio.Event().wait()
         return await store(data, id_, terms, choices, matches)
 
-    with patch.object(LinkageWorker, "request", inline_request), patch.object(LinkageData, "store", faulty_store):
+    with (
+        patch.object(LinkageWorker, "request", inline_request),
+        patch.object(LinkageData, "store", faulty_store),
+        # Blocks and approvals wake the agent. Its polling would only check the held linkages again.
+        patch.object(agent, "POLL_S", 30),
+    ):
         yield
 
 
