@@ -52,6 +52,9 @@ def filled(form):
                 values.append((field.name, FILES.get(operation_of(form), ("rows.csv", table(OWNER)))))
         elif field.kind == "select":
             values += [(field.name, value) for value in _chosen(field)]
+        elif operation_of(form) == "jobs.new" and field.name in ("name", "purpose"):
+            # The defaults are English, and would be published as the user's own text.
+            values.append((field.name, PURPOSE))
         elif field.kind != "button":
             values.append((field.name, _typed(field)))
     return values
