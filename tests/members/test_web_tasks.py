@@ -166,7 +166,7 @@ async def test_admin_reads_and_retries_a_task_that_a_command_started(task_file):
 
         await member.users.assign("ana", tasks=[task])
         assert "program is not allowed here" in (await analyst.confirm("/do/tasks.retry", {"task": task}))[2]
-        await submitted(admin, "tasks.retry", {"task": task})
+        await admin.confirm("/do/tasks.retry", {"task": task})
 
         retry, _ = await member.tasks.list()
         assert not Submissions(m1.folder).is_remote(bytes.fromhex(retry["inputs"]))
@@ -191,10 +191,3 @@ def test_stopped_task_counts_the_items_of_its_result(tmp_path):
 
     assert task_progress(at_owner) == {"finished": 26, "total": 40, "runners": {"m2": 26}}
     assert task_states(at_owner) == task_states(at_lender) == ["stopped"]
-
-
-async def submitted(browser, action, fields):
-    """Submit a form, and confirm it if the dashboard asks."""
-    page = (await browser.open(f"/do/{action}", fields))[2]
-    if seen := re.search(r'name="_seen" value="(\w+)"', page):
-        await browser.open(f"/do/{action}", {**fields, "_seen": seen[1]})

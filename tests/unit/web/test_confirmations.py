@@ -9,7 +9,7 @@ from node.web.i18n import catalogue
 
 pytestmark = pytest.mark.tier("ci")
 
-ABOUT_THIS_MEMBER = {"resources.lease", "resources.offer_machine", "resources.withdraw"}
+ABOUT_THIS_MEMBER = {"resources.lease"}
 
 
 def test_every_form_is_declared_once():
