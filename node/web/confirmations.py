@@ -30,7 +30,7 @@ ASKED_ELSEWHERE: Final = frozenset(
     (
         *("agreements.draft", "agreements.sign", "approvals.confirm", "contracts.deploy", "contracts.upgrade"),
         *("data.add", "data.erase", "data.exclude", "data.rebuild", "data.remove", "data.resume"),
-        *("jobs.approve", "linkages.approve", "linkages.propose", "member.purge", "permits.confirm"),
+        *("jobs.abandon", "jobs.approve", "linkages.approve", "linkages.propose", "member.purge", "permits.confirm"),
         *("requests.ask", "requests.grant", "requests.refuse", "sharing.authorize", "sharing.fetch"),
         *("programs.allow_task", "resources.offer_machine", "resources.withdraw"),
         *("stats.approve", "studies.allow_without", "studies.approve"),
@@ -51,7 +51,6 @@ _ANY_WORK: Final = "The program may then run here in any job or task, without an
 WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "agreements.withdraw": ("End the agreement “{name}” for all parties?", _NOT_RECALLED, _PUBLIC),
     "approvals.discard": ("Discard the first approval of {name}?",),
-    "jobs.abandon": ("Give up the trees of the job “{name}”?", "The job then has no model. This cannot be undone."),
     "jobs.continue_from": ("Propose to continue the job “{name}”?", _PUBLIC),
     "jobs.evaluate": ("Propose to evaluate the model of “{name}”?", "The participants receive the model.", _PUBLIC),
     "jobs.leave": ("Leave the job “{name}”?", _PUBLIC),

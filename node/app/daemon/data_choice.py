@@ -164,11 +164,12 @@ class DataChooser:
         requested = Digest(basis) if basis else None
         status = Statuses(self._folder, self._org, self._state).of_version(data, version.root, Action.ANALYZE, purpose)
         if not status.is_usable:
-            raise OperatorRefusal(f"cannot use {data}: " + status.reason)
+            raise OperatorRefusal(Message.of("cannot use {data}: {reason}", data=data, reason=status.reason))
         ancestors = lineage_of(self._folder).fetched_at(data, version.copy_of or version.root)
         for ancestor in ancestors:
             if refusal := access.beneficiary_refusal(self._state, ancestor.grant, ancestor.data, members):
-                raise OperatorRefusal(f"cannot use {data}, which is derived from {ancestor.data}: {refusal.reason}")
+                template = "cannot use {data}, which is derived from {source}: {reason}"
+                raise OperatorRefusal(Message.of(template, data=data, source=ancestor.data, reason=refusal.reason))
         used = self._fetched_sources(ancestors)
         if registered and not used:
             grant = None if own else self._find_grant(data, version, requested, purpose, members)
@@ -200,15 +201,22 @@ class DataChooser:
                 if data_owner(data) == self._org
                 else Message.of("{lepton data fetch} {data}", data=data)
             )
-            raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: " + command)
+            template = "this member's vault has no registered version of {data}; run: {command}"
+            raise OperatorRefusal(Message.of(template, data=data, command=command))
         if not (stored := [version for version in stored if number in (None, version.number)]):
-            raise OperatorRefusal(f"this member's vault has no registered version {number} of {data}")
+            template = "this member's vault has no registered version {number} of {data}"
+            raise OperatorRefusal(Message.of(template, number=number, data=data))
         version = max(stored, key=lambda one: (registered.get(one.copy_of or one.root, 0), one.order))
         later = [other for other in published if _is_later(other, version)]
         if later and number is None and data_owner(data) == self._org:
             raise OperatorRefusal(
-                f"you have registered version {later[-1].number} of {data}, but the ledger's latest is an earlier one. "
-                "Check that this member has caught up, and compare your ledger with those of members that you trust"
+                Message.of(
+                    "you have registered version {number} of {data}, but the ledger's latest is an earlier one. "
+                    "Check that this member has caught up, and compare your ledger with those of members that you "
+                    "trust",
+                    number=later[-1].number,
+                    data=data,
+                )
             )
         try:
             self._vault().require_usable(version)
