@@ -105,7 +105,6 @@ PLACES: Final = {
     "data exclude": Place("data.exclude", "Exclude persons", "/data"),
     "data fetch": Place("sharing.fetch", "Fetch the data", "/data"),
     "data rebuild": Place("data.rebuild", "Review and rebuild", "/data#lineage"),
-    "data remove": Place("data.remove", "Delete a data set or a version", "/data"),
     "data request": Place("requests.ask", "Request access", "/data"),
     "data resume": Place("data.resume", "Resume a paused data set", "/data"),
     "data revoke": Place("requests.revoke", "Revoke a grant", "/data", "/requests/{id}"),
