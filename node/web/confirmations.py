@@ -105,9 +105,6 @@ LABELS: Final = {
     "memory": "Memory",
     "storage": "Storage",
     "bandwidth": "Bandwidth",
-    "hours": "Hours in UTC",
-    "longest": "Longest lease",
-    "orgs": "Members",
     "why": "Reason (visible to all members)",
 }
 """The entries that a question repeats."""

@@ -87,7 +87,8 @@ def test_templates_send_only_declared_fields():
     for action, call, body in forms:
         hidden = re.findall(r", (\w+)=", re.sub(r"_\(.*?\)(?=,)", "", call))
         fields = re.findall(r'(?:name=|checkboxes\(|choice\()"(\w+)', body)
-        assert {*hidden, *fields} <= declared(action), action
+        # `hint` is a parameter of the macro `act`.
+        assert {*hidden, *fields} - {"hint"} <= declared(action), action
 
 
 def test_restricted_arguments():

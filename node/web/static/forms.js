@@ -131,7 +131,8 @@
     const { [key]: before, ...others } = load();
     const record = {
       ...snapshot(form, { withPrivate: false }),
-      id: before?.id ?? randomId(),
+      // A question or a remedy is forgotten together with the form that led to it.
+      id: form.elements._entries?.value ?? before?.id ?? randomId(),
       uploads: { ...before?.uploads, ...uploads },
       hasOwnPage,
     };
