@@ -73,7 +73,7 @@ async def test_lender_offers_its_machine_and_allows_a_program(task_file, monkeyp
         offer = {"cpu": "1", "memory": "2 GB", "orgs[]": "m1"}
 
         assert (await approver.open("/do/resources.offer_machine", offer))[0] == 403
-        assert (await admin.confirm("/do/resources.offer_machine", {**offer, "hours": "late"}))[0] == 422
+        assert (await admin.open("/do/resources.offer_machine", {**offer, "hours": "late"}))[0] == 422
         assert (await admin.open("/do/resources.offer_machine", {**offer, "accept[]": "x"}))[0] == 422
         question, _ = await confirmed(admin, "resources.offer_machine", offer)
 
@@ -96,7 +96,7 @@ async def test_lender_offers_its_machine_and_allows_a_program(task_file, monkeyp
         assert "needs the role admin" in (await approver.open(f"/tasks/{task}"))[2]
         assert (await approver.open(f"/tasks/{task}/program"))[0] == 403
         assert (await approver.open("/do/programs.allow_task", allowing))[0] == 403
-        assert (await admin.confirm("/do/programs.allow_task", {**allowing, "digest": "0" * 64}))[0] == 422
+        assert (await admin.open("/do/programs.allow_task", {**allowing, "digest": "0" * 64}))[0] == 422
         assert (await admin.open("/do/programs.allow_task", {**allowing, "task": str(task_file)}))[0] == 422
         assert lender.programs.allowed() == []
 
