@@ -92,7 +92,7 @@ def allows(roles: Collection[Role], action: str, *, is_assigned: bool = False) -
 def roles_for(action: str) -> list[str]:
     """The roles that have an action, to tell a user whom to ask."""
     roles: list[str] = [role for role in ROLES if allows((role,), action)]
-    if "analyst" not in roles and allows(("analyst",), action, is_assigned=True):
+    if "analyst" not in roles and allows(["analyst"], action, is_assigned=True):
         roles.insert(0, "assigned analyst")
     return roles
 

@@ -54,7 +54,7 @@ async def task_detail(member: Member, request: Request) -> PageData:
     facts = {
         "task": task,
         "is_own": is_own,
-        "has_logs": is_kept and (is_own or org in map(data_owner, task["data"])),
+        "has_logs": is_kept and (is_own or any(data_owner(data) == org for data in task["data"])),
         "awaits_allowance": task["id"] in ids_of(await member.inbox(), "program"),
         "result": end,
         "value": value[:VALUE_CHARACTERS_MAX],

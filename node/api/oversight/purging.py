@@ -65,7 +65,7 @@ def summary(report: Purge) -> str:
 
 def listing(report: Purge) -> list[str]:
     """A line for each file or folder."""
-    lines = [
+    lines: list[str] = [
         Message(f"{path['path']}: ", word(path["content"]), ", ", _amount(path["files"], path["bytes"]))
         for path in report["paths"]
     ]

@@ -442,7 +442,7 @@ class Backend:
             "boosting": read_boosting(job, self._training.results),
             "minimum": job.terms.minimum,
             "queued_behind": queue.ahead_of(job),
-            **terms_as_json(job),  # type: ignore[typeddict-item]  # it has no optional key
+            **terms_as_json(job),
             "approved": [approval.org for approval in job.approvals],
             "rows": {approval.org: approval.rows for approval in job.approvals},
             "weights": dict(zip(job.terms.participants, job.weights, strict=False)),
@@ -450,7 +450,7 @@ class Backend:
             "phase": current.phase.name.lower() if current is not None else None,
             "cohort": list(current.cohort) if current is not None else [],
             "awaited": list(self._training.awaited(job)),
-            **self._holdups.read(job),
+            **self._holdups.read(job),  # type: ignore[typeddict-item]  # neither has an optional key
             "shortfall": job.shortfall,
             "missing": list(job.waiting_for),
             "failing": list(self._training.failures.of(job)),

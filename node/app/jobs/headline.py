@@ -57,7 +57,8 @@ def _result(job: Job) -> Mapping[str, Any] | None:
 
 def _best_so_far(job: Job) -> Mapping[str, Any] | None:
     """Among the models that the same members scored as the latest one. Other scores are not comparable."""
-    scored = [(entry, score) for entry in job["figures"] if entry["is_complete"] and (score := score_of(job, entry))]
+    figures: list[Mapping[str, Any]] = job["figures"]
+    scored = [(entry, score) for entry in figures if entry["is_complete"] and (score := score_of(job, entry))]
     if not scored:
         return None
     latest, _ = scored[-1]

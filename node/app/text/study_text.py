@@ -27,5 +27,5 @@ def change_notes(comparison: StudyComparison) -> list[str]:
     lead = Message.of("changes since study {study}: ", study=study)
     if comparison["ended"]:
         lead = Message.of("changes since study {study}, which you ended: ", study=study)
-    changes = [Message(": ").join(change) for change in comparison["changes"]]
+    changes: list[str] = [Message(": ").join(change) for change in comparison["changes"]]
     return [lead + change for change in changes or [Message.of("none")]]

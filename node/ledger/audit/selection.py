@@ -70,9 +70,8 @@ class Concern:
         body = transaction.body
         payload = audited_payload(transaction, receipt) if body.contract in AUDITED else None
         named = _Named(transaction, payload, receipt)
-        is_later_version = (
-            is_owners_upgrade(self._subject, transaction, receipt) and payload.rules.name in self._contracts
-        )
+        is_upgrade = is_owners_upgrade(self._subject, transaction, receipt)
+        is_later_version = is_upgrade and payload is not None and payload.rules.name in self._contracts
         if not is_later_version and not self._is_about(transaction, receipt, named):
             return False
         self.named |= named.ids

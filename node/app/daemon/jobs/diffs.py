@@ -38,7 +38,7 @@ _IMPLIED: Final = (
     ("recipe", "model", "sha256"),
 )
 """These follow from the earlier jobs and the other terms, or belong to the code."""
-_IN_WORDS: Final = {
+_IN_WORDS: Final[dict[tuple[str, ...], str]] = {
     ("recipe", "start", "version"): Message.of("version of the training rules"),
     ("recipe", "start", "frozen"): Message.of("digest of the frozen weights"),
 }
