@@ -124,7 +124,7 @@ async def test_sign_ins_denials_downloads_and_changes_of_access_are_in_the_trail
     async with served() as (member, login, _):
         job, ann = await proposed(member), await signed_in(member, login, "ann", roles=["auditor"])
         token = Users(member.folder).issue("ann", "token", 600)
-        await ann.confirm("/do/jobs.withdraw", {"job": job})
+        await ann.open("/do/jobs.withdraw", {"job": job})
         await ann.open(f"/history/transactions/{job}/proof.json")
         assert [await status_with(login, token) for _ in range(3)] == [200] * 3
         Users(member.folder).remove("ann")
