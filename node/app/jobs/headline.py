@@ -57,13 +57,13 @@ def _result(job: Job) -> Mapping[str, Any] | None:
 
 def _best_so_far(job: Job) -> Mapping[str, Any] | None:
     """Among the models that the same members scored as the latest one. Other scores are not comparable."""
-    figures: list[Mapping[str, Any]] = job["figures"]
-    scored = [(entry, score) for entry in figures if entry["is_complete"] and (score := score_of(job, entry))]
+    scored = [(entry, score) for entry in job["figures"] if entry["is_complete"] and (score := score_of(job, entry))]
     if not scored:
         return None
     latest, _ = scored[-1]
     comparable = [(entry, score) for entry, score in scored if scored_by(entry) == scored_by(latest)]
     sign = 1 if JobSpec.from_json(job["recipe"]).selection.maximize else -1
     # In a tie, the later model wins.
-    best, _ = max(reversed(comparable), key=lambda pair: sign * pair[1]["value"])
+    comparable.sort(key=lambda pair: sign * pair[1]["value"])
+    best, _ = comparable[-1]
     return best
