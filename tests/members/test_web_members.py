@@ -8,7 +8,8 @@ from typer.testing import CliRunner
 from node.app.daemon.applicants import Applicants
 from node.cli.main import lepton
 from node.edge.storage import read_card
-from node.ledger.contracts.membership import Admit, Remove, Support, Suspend
+from node.ledger.contracts.membership import Admit, Remove, Support, Suspend, Upgrade
+from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
 from tests.members.test_joining import create_outbound_only
 from tests.members.test_web import dashboard
@@ -76,3 +77,13 @@ async def test_a_removed_applicant_waits_only_if_it_applies_again(tmp_path):
     assert before == []
     assert "Vote to admit east" in page
     assert "Vote to suspend east" not in page
+
+
+async def test_an_open_upgrade_does_not_stop_a_vote_to_admit(tmp_path):
+    card = create_outbound_only(tmp_path / "east", "east").card
+    async with Cluster(2, network="memory", protocol=LATEST - 1) as cluster:
+        await say(cluster, "m1", "membership", "upgrade", Upgrade(LATEST))
+
+        vote = await cluster["m1"].client.network.admit(card)
+
+    assert vote.motion["supporters"] == ["m1"]
