@@ -18,7 +18,7 @@ from node.app.daemon.applicants import Applicant
 from node.app.folder.creation import create_solo_network
 from node.app.text.versions import installed_cel_version
 from node.base.codec import decode, encode
-from node.base.messages import has_code
+from node.base.messages import Message, has_code
 from node.base.types import Card, Digest, Height, Parameters, PublicKey, is_cel_version
 from node.edge.rpc import Outcome, topics
 from node.edge.rpc.calls import Calls
@@ -104,9 +104,14 @@ class Network:
         """Return the open motion with this id prefix. Raises `InvalidArgument` unless exactly one matches."""
         motions = (await self.members())["motions"]
         matching = [candidate for candidate in motions if candidate["id"].startswith(motion.lower())] if motion else []
-        if len(matching) != 1:
-            problem = "no open motion begins" if not matching else f"{len(matching)} motions begin"
-            raise InvalidArgument(f"{problem} with {motion!r}; to list them: lepton network motions")
+        if not matching:
+            raise InvalidArgument(
+                Message.of("no open motion begins with {motion!r}; to list them: lepton network motions", motion=motion)
+            )
+        if len(matching) > 1:
+            raise InvalidArgument(
+                f"{len(matching)} motions begin with {motion!r}; to list them: lepton network motions"
+            )
         return matching[0]
 
     async def support(self, motion: str) -> Vote:
@@ -218,8 +223,12 @@ class Network:
         supported = _other_releases(await self._session.client.status())
         if others := [org for org, highest in supported.items() if highest < version]:
             self._session.say(
-                f"These members run another release of Lepton: {', '.join(others)}. Any that doesn't support protocol "
-                f"version {version} stops when the motion passes. To check, run: lepton doctor"
+                Message.of(
+                    "These members run another release of Lepton: {orgs}. Any that doesn't support protocol "
+                    "version {version} stops when the motion passes. To check, run: lepton doctor",
+                    orgs=", ".join(others),
+                    version=version,
+                )
             )
         return await self._vote(membership.Upgrade(version))
 
@@ -279,7 +288,8 @@ class Network:
             # An admitted applicant is no longer listed.
             states = {one["org"]: one["state"] for one in network["members"]}
             if states.get(str(card)) in ("candidate", "member"):
-                raise InvalidArgument(f"{card} has already been admitted, so it needs no more votes") from error
+                why = Message.of("{org} has already been admitted, so it needs no more votes", org=card)
+                raise InvalidArgument(why) from error
             raise
 
     async def _vote(self, motion: membership.Motion) -> Vote:
@@ -336,6 +346,7 @@ async def _dial_if_applicant(session: Session, motion: membership.Motion, outbou
 
 
 def _decoded(motion: Motion) -> membership.Motion:
+    """Not for an upgrade, which has its own call."""
     return decode(membership.Support, bytes.fromhex(motion["support"])).motion
 
 
