@@ -6,7 +6,7 @@ field, and states what the ledger says about it now. If that changes before the 
 the user is asked again. Programs that use the HTTP API are never asked these questions.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,9 +14,10 @@ from typing import Any, Final
 
 from node.api import InvalidArgument, Member, Question
 from node.api.oversight.permit_titles import described_title
+from node.api.sharing import newest
 from node.api.study.text import WITHOUT_ALLOWED
 from node.app.operations.table import OPERATIONS
-from node.app.text.motions import motion_text
+from node.app.text.motions import motion_key, motion_text
 from node.app.text.query_text import query_text
 from node.app.text.words import word
 from node.base.config_files import parse_toml, read_config
@@ -25,6 +26,7 @@ from node.base.messages import Message
 from node.base.threads import run_in_thread
 from node.base.types import is_org_id
 from node.edge.storage import read_card
+from node.web.fields import LABELS
 
 ASKED_ELSEWHERE: Final = frozenset(
     (
@@ -38,7 +40,7 @@ ASKED_ELSEWHERE: Final = frozenset(
         "jobs.propose_draft",
     )
 )
-"""Their client method asks before it acts."""
+"""Their client method asks before it acts, except for the fetches of `_fetch_question`."""
 HARMLESS: Final = frozenset(
     ("agreements.check_document", "jobs.new", "models.predict_here", "models.restore", "network.invite")
 )
@@ -92,21 +94,13 @@ WORDS: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """Each action's question, followed by its effects."""
 WITHHOLD: Final = ("Withhold the results of the task “{name}”?",)
+FETCH_NEWER: Final = ("Fetch the latest version of {name} that your grant covers?", _PUBLIC)
+FETCH_SOURCES: Final = ("Fetch the latest versions of the sources of {name}, and rebuild it?", _PUBLIC)
 UNWORDED: Final = ("Go on with this action on {name}?",)
-LABELS: Final = {
-    "to": "Member",
-    "code": "Verification code",
-    "rounds": "Additional training rounds",
-    "participants": "Participants",
-    "without": "Without",
-    "length": "Duration",
-    "cpu": "Cores",
-    "gpu": "GPUs",
-    "memory": "Memory",
-    "storage": "Storage",
-    "bandwidth": "Bandwidth",
-    "why": "Reason (visible to all members)",
-}
+REPEATED: Final = (
+    *("to", "code", "rounds", "participants", "without"),
+    *("length", "cpu", "gpu", "memory", "storage", "bandwidth", "why"),
+)
 """The entries that a question repeats."""
 OPTIONS: Final = {
     "with_derived": "This also stops the same members' use of derived data sets, such as joins.",
@@ -125,7 +119,9 @@ class Confirmation(Question):
 
 async def confirmation(member: Member, action: str, arguments: Mapping[str, Any]) -> Confirmation | None:
     """The question to ask before the client's method is called. Raises `ExplainedError` if the object is unknown."""
-    if action in ASKED_ELSEWHERE or action in HARMLESS:
+    if action in ASKED_ELSEWHERE:
+        return await _fetch_question(member, action, arguments)
+    if action in HARMLESS:
         return None
     if action == "network.admit" and "code" not in arguments:
         return None  # The client asks, to show the card's code.
@@ -133,13 +129,29 @@ async def confirmation(member: Member, action: str, arguments: Mapping[str, Any]
     if action == "tasks.review" and not arguments["release"]:
         sentences = WITHHOLD
     name, facts = await _subject(member, action, arguments)
-    entries = {label: _listed(arguments[field]) for field, label in LABELS.items() if arguments.get(field)}
-    effects = [*sentences[1:], *(effect for field, effect in OPTIONS.items() if arguments.get(field))]
-    return Confirmation(
-        rows=(*facts.items(), *entries.items()),
-        words=Message.of(sentences[0], name=name),
-        notes=tuple(map(word, effects)),
-    )
+    entries = {LABELS[field]: _listed(arguments[field]) for field in REPEATED if arguments.get(field)}
+    sentences += tuple(effect for field, effect in OPTIONS.items() if arguments.get(field))
+    return _question(sentences, name, rows=(*facts.items(), *entries.items()))
+
+
+def _question(sentences: Sequence[str], name: str, rows: tuple[tuple[str, str], ...] = ()) -> Confirmation:
+    words, *effects = sentences
+    return Confirmation(rows=rows, words=Message.of(words, name=name), notes=tuple(map(word, effects)))
+
+
+async def _fetch_question(member: Member, action: str, arguments: Mapping[str, Any]) -> Confirmation | None:
+    """The client updates a fetched data set without asking, although the ledger records each fetch."""
+    if action == "data.rebuild" and arguments.get("relink"):
+        return _question(FETCH_SOURCES, _listed(arguments.get("names") or Message.of("each outdated data set")))
+    if action != "sharing.fetch" or arguments.get("version"):
+        return None
+    data = arguments["data"]
+    fetched = newest(await member.sharing.arrivals(), data, 0)
+    if fetched is None or fetched["why"]:
+        return None  # The client asks.
+    if fetched["version"] == (await member.data.get(data))["version"]:
+        return None
+    return _question(FETCH_NEWER, data)
 
 
 async def _subject(member: Member, action: str, arguments: Mapping[str, Any]) -> _Subject:
@@ -238,7 +250,7 @@ async def _approval(member: Member, id_: str) -> _Subject:
 
 async def _motion(member: Member, id_: str) -> _Subject:
     motion = await member.network.motion(id_)
-    return motion_text(motion), {"Verification code": motion["code"] or ""}
+    return motion_text(motion), {"Key": motion_key(motion) or "", "Verification code": motion["code"] or ""}
 
 
 async def _card(member: Member, card: str) -> _Subject:

@@ -12,7 +12,9 @@ from starlette.requests import Request
 from node.api import InvalidArgument
 from node.api.http.shapes import document
 from node.app.operations.table import OPERATIONS
+from node.app.text.words import word
 from node.base.messages import Message
+from node.web.remedies import FIELD_NAMES
 
 FORM_BYTES_MAX: Final = 1 << 20
 ERRORS_MAX: Final = 10
@@ -41,6 +43,46 @@ PAIR: Final = "[="
 """The field `ARGUMENT[=NAME]` adds the item `NAME=VALUE` to a list argument, unless it is empty."""
 EITHER: Final = "_either:"
 """The radio buttons `_either:ITEM` have the name of the list argument that gets the item as their value."""
+
+LABELS: Final = {
+    **FIELD_NAMES,
+    "bandwidth": "Bandwidth",
+    "card": "Card file",
+    "code": "Verification code",
+    "column": "Column that identifies persons",
+    "columns": "Columns",
+    "comment": "Comment",
+    "conditions": "Conditions",
+    "cpu": "Cores",
+    "epsilon": "ε",
+    "file": "File",
+    "from_height": "From height",
+    "gpu": "GPUs",
+    "id_columns": "Columns that identify a person",
+    "ids": "Their ids",
+    "length": "Duration",
+    "memory": "Memory",
+    "name": "Name",
+    "operation": "Operations",
+    "operations": "Operations",
+    "org": "Organisation",
+    "participants": "Participants",
+    "parties": "Other parties",
+    "partner": "Organisation",
+    "path": "File",
+    "purpose": "Purpose",
+    "purposes": "Purposes",
+    "rounds": "Additional training rounds",
+    "storage": "Storage",
+    "title": "Title",
+    "to": "Member",
+    "until": "Until",
+    "version": "Version",
+    "why": "Reason (visible to all members)",
+    "without": "Without",
+    "words": "Message",
+}
+"""What errors and questions call a field. Others get their own name, in words."""
 
 Fields = Sequence[tuple[str, str]]
 
@@ -79,7 +121,9 @@ def arguments_of(fields: Fields, uploaded: Callable[[str], Path]) -> dict[str, A
         # A browser omits an empty group, and the argument's default could allow more than the user wants.
         if name == REQUIRED and group not in arguments:
             raise InvalidArgument(
-                Message.of("Nothing was changed. Go back, and tick at least one box for the {group}.", group=group)
+                Message.of(
+                    "Nothing was changed. Go back, and tick at least one box under “{group}”.", group=_label(group)
+                )
             )
     return arguments
 
@@ -96,17 +140,24 @@ def validated(action: str, arguments: dict[str, Any]) -> dict[str, Any]:
 
 
 def _field_error(name: str, kind: str) -> str:
-    if kind == "missing":
-        return Message.of("The field “{field}” is empty. Fill it in.", field=name)
     if kind == "extra_forbidden":
         return Message.of("The form has no field “{field}”. Reload its page.", field=name)
+    label = _label(name)
+    if kind == "missing":
+        return Message.of("The field “{field}” is empty. Fill it in.", field=label)
     if kind.startswith(("int_", "float_")):
-        return Message.of("The field “{field}” needs a number in digits, without a unit.", field=name)
+        return Message.of("The field “{field}” needs a number in digits, without a unit.", field=label)
     if kind.startswith(("greater_than", "less_than")):
-        return Message.of("The number in the field “{field}” is out of range.", field=name)
+        return Message.of("The number in the field “{field}” is out of range.", field=label)
     if kind.endswith("too_long"):
-        return Message.of("The field “{field}” is too long.", field=name)
-    return Message.of("The field “{field}” has an invalid value.", field=name)
+        return Message.of("The field “{field}” is too long.", field=label)
+    return Message.of("The field “{field}” has an invalid value.", field=label)
+
+
+def _label(name: str) -> str:
+    if name in LABELS:
+        return word(LABELS[name])
+    return name.replace("_", " ")
 
 
 @cache

@@ -64,7 +64,8 @@ async def submit(browser, action, fields):
     assert status == 200, visible(question)
     assert_chinese(question)
     seen = re.search(r'name="_seen" value="(\w+)"', question)[1]
-    status, headers, outcome = await browser.open(f"/do/{action}", {**fields, "_seen": seen}, **CHINESE)
+    confirmed = [("_seen", seen), *dict(fields).items()]
+    status, headers, outcome = await browser.open(f"/do/{action}", confirmed, **CHINESE)
     if status == 303:
         status, _, outcome = await browser.open(headers["Location"], **CHINESE)
     assert status == 200, visible(outcome)
@@ -229,5 +230,10 @@ async def test_a_rebuild_that_needs_a_fetch_says_so_and_fetches(tmp_path, monkey
         assert "must first fetch the new version of m2/labs" in await read(admin, "/data/lineage?data=both")
         assert "Fetch the data" in await read(admin, "/data/lineage?data=m2/labs")
 
-        assert "3 行" in await submit(admin, "data.rebuild", {"names": "m1/both", "relink": "yes"})
+        fetch = (await admin.open("/do/sharing.fetch", {"data": "m2/labs"}))[2]
+        rebuild = await admin.confirmed("/do/data.rebuild", {"names": "m1/both", "relink": "yes"})
+        assert "Fetch the latest version of m2/labs that your grant covers?" in fetch
+        assert [arrival["version"] for arrival in await member.sharing.arrivals()] == [1]
+
+        assert "3 行" in await submit(admin, "data.rebuild", rebuild)
         assert (await member.data.lineage("both"))["update"] is None
