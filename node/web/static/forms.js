@@ -13,7 +13,7 @@
   const STORE = `lepton-entries ${ROOT.pathname}`;
   const FORMS_MAX = 50;
   const FIELDS = "input[name]:not([type=hidden], [data-upload]), select[name], textarea[name]";
-  const SECRETS = "[type=password], [name=salt]";
+  const SECRETS = "[type=password], [name=salt], [data-secret]";
   const main = document.getElementById("main");
   const texts = document.getElementById("texts").dataset;
   const { place, user } = document.body.dataset;

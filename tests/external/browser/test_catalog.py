@@ -57,6 +57,9 @@ async def test_an_admin_finds_a_variable_and_excludes_a_person(network, visit, t
     await page.get_by_text("Exclude persons who have opted out").click()
     await page.get_by_label("Column that identifies persons").fill("patient_id")
     await page.get_by_label("Their ids").fill("7\n")
+    stored = await page.evaluate("JSON.stringify(sessionStorage)")
+    assert "data.exclude" in stored
+    assert "ids[lines]" not in stored
     await east.look("exclusion-form")
     await page.get_by_role("button", name="Review the exclusion").click()
     await page.get_by_text("visits has 1 id of these persons in column patient_id, so it is paused").wait_for()
