@@ -139,9 +139,9 @@ class LineageNode(TypedDict):
     data: str
     """`owner/name`."""
     version: int | None
-    """Of a source, the version that was read, or its replacement. None if it was removed, and its number is unknown."""
-    replaces: int | None
-    """Of a source, the version that was read, if an opt-out has since replaced that by `version`."""
+    """Of a source, the version that was read. None if it was removed, and its number is unknown."""
+    replaced_by: int | None
+    """Of a source that an opt-out has retired, the cleaned version, whose rows a cleaned descendant has."""
     latest_version: int | None
     purpose: str
     schema: str | None

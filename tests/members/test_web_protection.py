@@ -187,12 +187,13 @@ async def test_an_opt_out_from_a_shared_match_shows_everywhere_until_it_is_erase
 
         matched = await bank.data.lineage("matched")
         (source,) = matched["sources"]
-        assert (matched["version"], source["version"], source["replaces"]) == (2, 2, 1)
+        assert (matched["version"], source["version"], source["replaced_by"]) == (2, 1, 2)
         retired = {"version": 1, "is_stored": True, "is_paused": False, "holders": [INSURER], "replicas": []}
         assert matched["retired"] == [retired]
         assert (await bank.data.lineage("matched", version=1))["sources"][0]["is_retired"]
         assert retired_text(retired) in await read(admin, "/data/lineage?data=customers")
-        assert "bank/customers version 2 (after an opt-out," in await read(admin, "/data/lineage?data=matched")
+        page = await read(admin, "/data/lineage?data=matched")
+        assert "bank/customers version 1 (after an opt-out, the rows are those of version 2)" in page
         assert "counts are from before an opt-out" in await read(admin, f"/linkages/{linkage.hex()}")
         overview = visible((await admin.open("/"))[2])
         assert "retired versions of matched" in overview

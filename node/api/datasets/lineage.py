@@ -116,17 +116,17 @@ class _Tree:
         nodes = []
         for source in derivation.sources:
             stored = stored_records(derivations.folder, derivations.org, source.data)
-            replacement = None if self._is_retired(root) else self._replacement(source.root, stored)
-            source_root = source.root if replacement is None else replacement.root
-            node = self._node(source.data, source_root)
+            node = self._node(source.data, source.root)
             node["version"] = source.number or None
-            if replacement is not None:
-                node["replaces"] = node["version"]
-                node["version"] = replacement.number
             node["purpose"] = source.purpose
-            node["is_stored"] = any(one.root == source_root for one in stored)
-            node["is_retired"] = self._is_retired(source_root)
-            node["sources"] = self.sources(source.data, source_root)
+            node["is_stored"] = any(one.root == source.root for one in stored)
+            node["is_retired"] = self._is_retired(source.root)
+            replacement = None if self._is_retired(root) else self._replacement(source.root, stored)
+            if replacement is None:
+                node["sources"] = self.sources(source.data, source.root)
+            else:
+                node["replaced_by"] = replacement.number
+                node["sources"] = self.sources(source.data, replacement.root)
             nodes.append(node)
         return nodes
 
@@ -159,7 +159,7 @@ class _Tree:
         return {
             "data": data,
             "version": None,
-            "replaces": None,
+            "replaced_by": None,
             "latest_version": None if latest is None else latest.number,
             "purpose": "",
             "schema": None if schema is None else schema.reference,

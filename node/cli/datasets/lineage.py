@@ -46,7 +46,7 @@ def _data_text(node: LineageNode) -> str:
         "fetched": node["is_fetched"],
         "removed": not node["is_stored"],
         "retired": node["is_retired"],
-        f"replaces version {node['replaces']}, which was read": node["replaces"] is not None,
+        f"its rows are now those of version {node['replaced_by']}": node["replaced_by"] is not None,
         "out of date": node["is_outdated"],
         f"the latest is {node['latest_version']}": node["latest_version"] not in (None, node["version"]),
         f"schema {node['schema']}": node["schema"] is not None,
