@@ -134,8 +134,8 @@ async def test_the_audit_of_a_period_has_its_grants_and_closed_rules_but_no_othe
 
         assert "No grants" not in page
         assert "rules closed for: " in page, "in the trail"
-        assert "rules closed for this data set" in page, "in the ledger's report"
-        assert [row["call"] for row in file["transactions"]] == ["rules.upgrade", "rules.upgrade"]
+        assert "this contract no longer covers the data set" in page, "in the ledger's report"
+        assert [row["call"] for row in file["transactions"]] == ["rules.upgrade"], "the stop came after it was dropped"
         assert file["transactions"][0]["transaction"] == upgrade.hex()
         assert [use["basis"] for use in file["access"]] == [earlier.hex()]
         verify_audit(cluster.genesis, audit := audit_in(tmp_path, file))

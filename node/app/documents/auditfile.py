@@ -57,7 +57,8 @@ def readable_audit(audit: Audit, *, with_earlier: bool = True) -> dict[str, Any]
     audit_rows = rows(audit)
     earlier = list(earlier_uses(audit, audit_rows)) if with_earlier else []
     transactions = [_row(row) for row in audit_rows]
-    has_closing = any(closes_rules(row, audit.subject.data) for row in transactions)
+    # A file of the first format stays valid whatever it lists.
+    has_closing = with_earlier and any(closes_rules(row, audit.subject.data) for row in transactions)
     return {
         "format": PERIOD_FORMAT if earlier or has_closing else FORMAT,
         "chain": header.chain.hex(),
@@ -78,7 +79,7 @@ def readable_audit(audit: Audit, *, with_earlier: bool = True) -> dict[str, Any]
 
 
 def closes_rules(transaction: dict[str, Any], data: str) -> bool:
-    """Whether a transaction in this data set's audit is a version of an access contract that no longer lists it."""
+    """Whether a transaction in this data set's audit is a version of an access contract that doesn't list it."""
     is_upgrade = transaction["call"] == "rules.upgrade" and transaction["accepted"]
     return bool(is_upgrade and data and data not in transaction["data"])
 

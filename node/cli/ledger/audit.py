@@ -221,7 +221,7 @@ def _transaction_row(row: dict[str, Any], data: str) -> tuple[object, ...]:
         else f"{failure_word(row)}: {row['reason']} ({row['code']})"
     )
     if closes_rules(row, data):
-        outcome = "rules closed for this data set"
+        outcome = "this contract no longer covers the data set"
     line = f"; line {row['rule_line']} of the owner's rules" if row["rule_line"] else ""
     details = "; ".join(part for part in (*fields, *ids) if part)
     return (_utc(row["time_ms"]), row["height"], row["org"], row["call"], details, outcome + line)

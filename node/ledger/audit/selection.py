@@ -1,8 +1,8 @@
 """Selects the transactions that concern a data set or an organisation, including refused ones.
 
 A transaction concerns it if its payload or events name it, or the id of an earlier transaction that concerned it, such
-as a request, an agreement, a job or a study. So does each later version of an access contract that has listed the data
-set, because a version that no longer lists it ends its rules.
+as a request, an agreement, a job or a study. So does the version of an access contract that drops the data set,
+because that ends its rules.
 """
 
 import dataclasses
@@ -61,7 +61,7 @@ class Concern:
         self._subject = subject
         self._ids: set[bytes] = set()
         self._contracts: set[str] = set()
-        """The names of the owner's access contracts that have listed the data set."""
+        """The names of the owner's access contracts that may still list the data set."""
         self.named: set[bytes] = set()
         """Ids that the selected transactions name. The transactions with these ids belong to the audit as well."""
 
@@ -82,8 +82,16 @@ class Concern:
             if isinstance(payload, studies.Approve):
                 self._ids.add(payload.study)
             if isinstance(payload, rules.Deploy | rules.Upgrade):
-                self._contracts.add(payload.rules.name)
+                self._follow_contract(body.org, payload)
         return True
+
+    def _follow_contract(self, org: OrgId, call: rules.Deploy | rules.Upgrade) -> None:
+        """A scheduled version can still be replaced, so only one that applies at once ends the contract's part."""
+        is_scheduled = isinstance(call, rules.Upgrade) and call.from_height != 0
+        if self._subject.data in own_data(org, call):
+            self._contracts.add(call.rules.name)
+        elif not is_scheduled:
+            self._contracts.discard(call.rules.name)
 
     def _is_about(self, transaction: Transaction, receipt: Receipt, named: _Named) -> bool:
         body = transaction.body
