@@ -1,8 +1,9 @@
 """What the inbox's sources can read."""
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 
+from node.app.consent.datasets.replaced import Retired
 from node.app.consent.entries.shown import Shown
 from node.app.daemon.applicants import Applicant
 from node.app.folder.settings import Folder
@@ -23,6 +24,8 @@ class Context:
     now_ms: int
     status: Status
     read_studies: Callable[[], list[StudySummary]]
+    read_retired: Callable[[], Mapping[str, Retired]]
+    """By the bare names of this member's data sets. Only the first call reads the vault."""
     applicants: Sequence[Applicant]
     held_tasks: Collection[Digest]
     """The tasks with results that wait for review."""

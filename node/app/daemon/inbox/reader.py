@@ -3,8 +3,10 @@
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache, partial
 from typing import Any, Final
 
+from node.app.consent.datasets.replaced import retired_by_name
 from node.app.consent.entries.shown import Shown
 from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.lifecycle.overview import MALFORMED
@@ -72,13 +74,15 @@ class Inbox:
             journal = journal_of(self.folder).read()
         except OSError:
             journal = Journal()  # The status reports the error.
+        records = own_records(self.folder, self.org)
         return Context(
-            shown=Shown(self.org, self.pending, journal, own_records(self.folder, self.org)),
+            shown=Shown(self.org, self.pending, journal, records),
             committed=self.pending.committed,
             folder=self.folder,
             now_ms=now_ms(self.pending),
             status=self.read_status(),
             read_studies=self.read_studies,
+            read_retired=cache(partial(retired_by_name, self.folder, records)),
             applicants=applicants,
             held_tasks={range_id.task for range_id in held},
         )

@@ -7,7 +7,6 @@ from typing import Final
 
 from node.app.consent.datasets.fetched import leftovers
 from node.app.consent.datasets.outdated import Derivations, stale_copies
-from node.app.consent.datasets.replaced import paused_versions
 from node.app.consent.entries.agreement_limit import AgreementLimit
 from node.app.consent.entries.coverage import awaited_version
 from node.app.consent.kinds.inbox_item import InboxItem
@@ -16,14 +15,12 @@ from node.app.consent.lifecycle.overview import is_stopped_work
 from node.app.daemon.applicants import not_admitted
 from node.app.daemon.inbox.context import Context
 from node.app.daemon.queries.membership import read_membership
-from node.app.folder.vaults import records_of
 from node.app.tasks.policy import awaiting_allowance
 from node.app.tasks.submissions import Submissions
 from node.app.text.motions import motion_text
 from node.app.text.open_studies import needing_no_decision
 from node.base.messages import Message
 from node.core.permits import Kind, Name, gate
-from node.edge.vault.exclusions import has_exclusions
 
 _NETWORK_CHANGE: Final = "A change to the network waits for your decision"
 
@@ -215,12 +212,9 @@ def _outdated(context: Context) -> Iterator[InboxItem]:
 
 
 def _paused_versions(context: Context) -> Iterator[InboxItem]:
-    if not has_exclusions(context.folder.vault):
-        return
     org = context.shown.org
-    records = records_of(context.folder, org, org)
-    for name in records.names():
-        if paused_versions(context.folder, records, name):
+    for name, retired in context.read_retired().items():
+        if retired.paused:
             yield InboxItem(
                 id=f"{org}/{name}",
                 text="An opt-out has paused versions of {data}: resume or remove them",
@@ -234,14 +228,9 @@ def _paused_versions(context: Context) -> Iterator[InboxItem]:
 
 def _erasures(context: Context) -> Iterator[InboxItem]:
     """A paused version has its own item, and erasing keeps it."""
-    if not has_exclusions(context.folder.vault):
-        return
     org = context.shown.org
-    lineage = context.shown.journal.lineage
-    records = records_of(context.folder, org, org)
-    for name in records.names():
-        retired = [version for version in records.look(name)[0] if lineage.retired_by(version.root)]
-        if retired and len(retired) > len(paused_versions(context.folder, records, name)):
+    for name, retired in context.read_retired().items():
+        if retired.erasable:
             yield InboxItem(
                 id=f"{org}/{name}",
                 text="An opt-out has retired versions of {data}, which are still in your vault: erase them",
