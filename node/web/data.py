@@ -14,7 +14,7 @@ from node.app.consent.datasets.outdated import derivations_of
 from node.app.consent.entries import declines
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
-from node.app.text.grant_text import end_text
+from node.app.text.grant_text import authorized_members, end_text
 from node.base.threads import run_in_thread
 from node.base.types import OrgId, data_owner
 from node.edge.rpc.data_shapes import GrantReview
@@ -63,6 +63,7 @@ async def data(member: Member, request: Request) -> PageData:
             "orgs": orgs,
             # A suspended or removed member keeps its grants until they are revoked.
             "recipients": sorted({*orgs, *(grant["recipient"] for grant in grants)} - {org}),
+            "authorized_members": authorized_members,
             "end_text": end_text,
         },
     )

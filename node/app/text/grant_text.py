@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from node.app.text.timestamps import until_text
 from node.app.text.words import words
 from node.base.messages import Message
-from node.edge.rpc.data_shapes import GrantTerms
+from node.edge.rpc.data_shapes import GrantTerms, ListedDataSet
 from node.ledger.contracts import access
 
 OUTSIDE_AGREEMENT = Message.finding(
@@ -34,6 +34,12 @@ def terms_rows(terms: GrantTerms) -> tuple[tuple[str, str], ...]:
         ("ends", end_text(terms)),
         ("beneficiaries", ", ".join(terms["beneficiaries"] or ()) or Message.of("any member")),
     )
+
+
+def authorized_members(data_set: ListedDataSet) -> list[str]:
+    """Who may fetch its rows: by an authorization, or by a valid grant that this member gave or received."""
+    valid = (grant for grant in data_set["grants"] if grant["state"] == "granted")
+    return sorted({*data_set["authorized"], *(grant["recipient"] for grant in valid if grant["releases_rows"])})
 
 
 def end_text(terms: GrantTerms) -> str:

@@ -15,6 +15,7 @@ from node.api.shapes import DataSet, ListedDataSet
 from node.app.consent.datasets.intermediates import intermediates
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import stored_versions
+from node.app.text.grant_text import authorized_members
 from node.app.text.units import counted
 from node.base.messages import Message
 from node.cli.basics import (
@@ -409,12 +410,13 @@ def _print_vault_differences(root: Path, listed: Sequence[DataSet]) -> None:
             print_text(f"Versions of {name} in your vault: {', '.join(map(str, numbers))}")
 
 
-def _data_set_row(data: DataSet) -> tuple[object, ...]:
+def _data_set_row(data: ListedDataSet) -> tuple[object, ...]:
     description = data["description"] or {"kind": "", "plain_bytes": None, "purpose": ""}
     size = "" if description["plain_bytes"] is None else f"{description['plain_bytes']:,}"
     shown = (data["data"], data["version"], description["kind"], size, description["purpose"])
     holders = [replica["holder"] for replica in data["history"][-1]["copies"] if replica["state"] == "held"]
-    return (*shown, " ".join(data["authorized"]), len(data["shares"]), " ".join(holders), data["commitment"][:16])
+    authorized = " ".join(authorized_members(data))
+    return (*shown, authorized, len(data["shares"]), " ".join(holders), data["commitment"][:16])
 
 
 def _print_orphans(orphans: OrphanCleanup) -> None:
