@@ -77,7 +77,11 @@ def read_ids(
     A cell counts as blank if it has the normal form of one of its column's `excluded` ids.
     """
     if len(columns) != len(kinds):
-        raise LinkageError(f"name one id column for each of the linkage's kinds, in this order: {_names(kinds)}")
+        raise LinkageError(
+            Message.of(
+                "name one id column for each of the linkage's kinds, in this order: {kinds}", kinds=_names(kinds)
+            )
+        )
     excluded = excluded or {}
     cells = _read_cells(source, columns, kinds, read_as, excluded)
     by_row = list(map(_join, zip(*cells.columns, strict=True)))
@@ -145,7 +149,7 @@ class _Column:
         self._source = source
         self._kind = kind
         self._read_as = read_as
-        self._where = f"{source.name}, column {name}"
+        self._where = Message.of("{file}, column {column}", file=source.name, column=name)
         self._missing = _missing_codes(name, kind, read_as)
         self._excluded = normal_forms(excluded, kind, read_as)
         self._excluded_rows: list[int] = []
@@ -159,12 +163,12 @@ class _Column:
         self._unusable: list[int] = []
         self._first_problem = ""
         if name in rows.rounded:
-            raise LinkageError(f"{self._where}: an id {ROUNDED}")
+            raise LinkageError(Message.of("{place}: an id {problem}", place=self._where, problem=ROUNDED))
 
     def read(self, cells: Any, numbers: Numbers) -> list[str | None]:
         """The normalized cells of a batch."""
         if has_lost_digits(cells):
-            raise LinkageError(f"{self._where}: an id {ROUNDED}")
+            raise LinkageError(Message.of("{place}: an id {problem}", place=self._where, problem=ROUNDED))
         cells = plain(cells)
         self._require_type(cells.type)
         if any(is_type(cells.type) for is_type in _NUMERIC_TYPES):
@@ -197,25 +201,57 @@ class _Column:
         """Raise `LinkageError` if a cell was unusable, or the ids have passed through Excel as numbers."""
         if self._unusable:
             first, *others = self._unusable
-            more = f". Other rows with an unusable id: {listed(list(map(str, others)), 'rows')}" if others else ""
-            raise LinkageError(f"{self._where}, row {first}: the id {self._first_problem}{more}")
+            more = ""
+            if others:
+                more = Message.of(
+                    ". Other rows with an unusable id: {rows}", rows=listed(list(map(str, others)), "rows")
+                )
+            raise LinkageError(
+                Message.of(
+                    "{place}, row {row}: the id {problem}{more}",
+                    place=self._where,
+                    row=first,
+                    problem=self._first_problem,
+                    more=more,
+                )
+            )
         if _look_rounded(self._long_ids):
             raise LinkageError(
-                f"{self._where}: ids have only zeros after their first {EXCEL_DIGITS} digits, as Excel rounds them. "
-                "Export the ids again, as text. If they are correct, both members must put a letter before them"
+                Message.of(
+                    "{place}: ids have only zeros after their first {count} digits, as Excel rounds them. Export "
+                    "the ids again, as text. If they are correct, both members must put a letter before them",
+                    place=self._where,
+                    count=EXCEL_DIGITS,
+                )
             )
 
     def notes(self) -> list[str]:
         """What the owner should check."""
         notes = []
         if self._kind in (IdKind.TEXT, IdKind.LOOSE) and self._is_numeric:
-            notes.append(f"{self.name} has numbers but is compared as text, so 7 does not match the peer's 007")
+            notes.append(
+                Message.of(
+                    "{column} has numbers but is compared as text, so 7 does not match the peer's 007", column=self.name
+                )
+            )
         if self._markers:
             rows = listed(list(map(str, self._markers)), "rows")
-            notes.append(f"{self.name} has a marker such as NULL, which counts as blank even as a name, in row {rows}")
+            notes.append(
+                Message.of(
+                    "{column} has a marker such as NULL, which counts as blank even as a name, in row {rows}",
+                    column=self.name,
+                    rows=rows,
+                )
+            )
         if self._excluded_rows:
             rows = listed(list(map(str, self._excluded_rows)), "rows")
-            notes.append(f"{self.name} has another spelling of an excluded id, which counts as blank, in row {rows}")
+            notes.append(
+                Message.of(
+                    "{column} has another spelling of an excluded id, which counts as blank, in row {rows}",
+                    column=self.name,
+                    rows=rows,
+                )
+            )
         return notes
 
     def warnings(self) -> list[str]:
@@ -261,7 +297,14 @@ class _Column:
     def _require_type(self, type_: Any) -> None:
         is_time = pa.types.is_temporal(type_) and not pa.types.is_date(type_)
         if pa.types.is_nested(type_) or pa.types.is_boolean(type_) or (is_time and self._kind is not IdKind.DATE):
-            raise LinkageError(f"{self._where} has type {type_}, which cannot be linked as {_names([self._kind])}")
+            raise LinkageError(
+                Message.of(
+                    "{place} has type {type}, which cannot be linked as {kind}",
+                    place=self._where,
+                    type=type_,
+                    kind=_names([self._kind]),
+                )
+            )
 
 
 def _record_column(redcap: KeyColumns | None, names: Sequence[str], id_columns: Sequence[str]) -> str | None:
@@ -282,8 +325,11 @@ def _ids_of_records(
     """Give each chosen row without an id that of its record, whose parts may be in different rows of the export."""
     if not chosen.records or not whole.records:
         raise LinkageError(
-            f"{source.name} is a REDCap export with rows that have no id, and only the record id can tell whose they "
-            "are. Export that too, and name its column record_id"
+            Message.of(
+                "{file} is a REDCap export with rows that have no id, and only the record id can tell whose "
+                "they are. Export that too, and name its column record_id",
+                file=source.name,
+            )
         )
     known = [ids_by_record(whole.records, column) for column in whole.columns]
     filled = []
@@ -294,7 +340,11 @@ def _ids_of_records(
             continue
         if any(len(values) > 1 for values in parts):
             raise LinkageError(
-                f"{source.name}, row {number} has no id, and its REDCap record has several: correct that record's ids"
+                Message.of(
+                    "{file}, row {row} has no id, and its REDCap record has several: correct that record's ids",
+                    file=source.name,
+                    row=number,
+                )
             )
         filled.append(_join([value for (value,) in parts]))
     return filled
@@ -302,16 +352,25 @@ def _ids_of_records(
 
 def _open(source: TableSource, columns: Sequence[str], record: str | None, read_as: ReadAs) -> Rows:
     if not columns or len(set(columns)) < len(columns):
-        raise LinkageError("name at least one id column, and each only once")
+        raise LinkageError(Message.of("name at least one id column, and each only once"))
     # As text, a column is not converted to the type that most of its cells have.
     texts = dict.fromkeys([*columns, record] if record else columns, ())
     rows = open_rows(source, columns=list(texts), texts=texts, only=True, read_as=read_as)
     for name in columns:
         if name not in rows.names:
-            raise LinkageError(f"{source.name} has no column {name}: name one of its columns as the id")
+            raise LinkageError(
+                Message.of(
+                    "{file} has no column {column}: name one of its columns as the id", file=source.name, column=name
+                )
+            )
     if rows.broken is not None:
         raise LinkageError(
-            f"{source.name}, row {rows.broken.row} cannot be read ({rows.broken.reason}): fix or delete it"
+            Message.of(
+                "{file}, row {row} cannot be read ({reason}): fix or delete it",
+                file=source.name,
+                row=rows.broken.row,
+                reason=rows.broken.reason,
+            )
         )
     return rows
 
@@ -345,15 +404,23 @@ def _summarize(source: TableSource, by_row: list[str | None], cells: _Cells) -> 
     counts = Counter(by_row)
     missing = counts.pop(None, 0)
     if not counts:
-        raise LinkageError(f"no row of {source.name} has an id: choose other columns, or another data set")
+        raise LinkageError(
+            Message.of("no row of {file} has an id: choose other columns, or another data set", file=source.name)
+        )
     if len(counts) > IDS_MAX:
-        raise LinkageError(f"{source.name} has more than {IDS_MAX:,} ids: link it in parts")
+        raise LinkageError(
+            Message.of("{file} has more than {limit:,} ids: link it in parts", file=source.name, limit=IDS_MAX)
+        )
     ((commonest, rows),) = counts.most_common(1)
     if rows > 1:
         notes = [
             *notes,
-            f"Rows with the same id count as one person. The most frequent id is in {rows:,} rows, first in row "
-            f"{cells.numbers[by_row.index(commonest)]}. Declare a placeholder with --read-as missing=COLUMN=CODE",
+            Message.of(
+                "Rows with the same id count as one person. The most frequent id is in {rows:,} rows, first "
+                "in row {row}. Declare a placeholder with --read-as missing=COLUMN=CODE",
+                rows=rows,
+                row=cells.numbers[by_row.index(commonest)],
+            ),
         ]
     repeated = len(by_row) - missing - len(counts)
     return IdSummary(

@@ -12,6 +12,7 @@ from decimal import Decimal
 from itertools import filterfalse
 from typing import Final, assert_never
 
+from node.base.messages import Message
 from node.ledger.contracts.linkages import IdKind
 from node.tables import ReadAs, is_na
 from node.tables.loose_ids import is_invisible, loose_id
@@ -19,7 +20,7 @@ from node.tables.matcher import EXACT_INTEGER_MAX
 from node.tables.normalization import BLANKS
 
 CHARACTERS_MAX: Final = 1000
-ROUNDED: Final = "has lost digits as a floating-point number. Export the ids again, as text"
+ROUNDED: Final = Message.of("has lost digits as a floating-point number. Export the ids again, as text")
 
 _GIVEN_NAMES: Final = frozenset({"Na", "Nan", "Nat", "Nil"})
 """In other spellings, such as NaN, these mark missing values."""
@@ -72,8 +73,8 @@ _MONTHS: Final = {
     for name in names.split()
     for letters in range(3, len(name) + 1)
 }
-_DECLARE: Final = "Correct it, or declare it with --read-as missing=COLUMN=CODE"
-_NO_DATE: Final = f"is not a date with a four-digit year, such as 2020-04-03. {_DECLARE}"
+_DECLARE: Final = Message.of("Correct it, or declare it with --read-as missing=COLUMN=CODE")
+_NO_DATE: Final = Message.of("is not a date with a four-digit year, such as 2020-04-03. {advice}", advice=_DECLARE)
 
 
 class UnusableCellError(Exception):
@@ -91,7 +92,9 @@ def normalize(cell: str, kind: IdKind, read_as: ReadAs) -> str | None:
     if not text or (is_na(text) and not (kind is IdKind.TEXT and text in _GIVEN_NAMES)):
         return None
     if len(text) > CHARACTERS_MAX:
-        raise UnusableCellError(f"has more than {CHARACTERS_MAX:,} characters. Choose another column")
+        raise UnusableCellError(
+            Message.of("has more than {limit:,} characters. Choose another column", limit=CHARACTERS_MAX)
+        )
     match kind:
         case IdKind.TEXT:
             return _text(text)
@@ -123,7 +126,9 @@ def _loose(cell: str, read_as: ReadAs) -> str | None:
 def _text(text: str) -> str:
     """Text stays as it is, unless a program has written an integer as a float."""
     if "\N{REPLACEMENT CHARACTER}" in text:
-        raise UnusableCellError("has a character that was lost in a change of encoding. Export the ids again, as UTF-8")
+        raise UnusableCellError(
+            Message.of("has a character that was lost in a change of encoding. Export the ids again, as UTF-8")
+        )
     if point_zero := _POINT_ZERO.fullmatch(text):
         _require_exact(point_zero[1])
         return point_zero[1]
@@ -139,11 +144,13 @@ def _integer(text: str, decimal: str | None) -> str:
         text = text.replace(",", ".")
     if decimal is None and (_MAYBE_THOUSANDS.fullmatch(text) or any(one.fullmatch(text) for one in _GROUPED.values())):
         raise UnusableCellError(
-            "has a mark for either decimals or thousands. Pass --read-as decimal-point or --read-as decimal-comma"
+            Message.of(
+                "has a mark for either decimals or thousands. Pass --read-as decimal-point or --read-as decimal-comma"
+            )
         )
     number = _INTEGER.fullmatch(_without_exponent(text))
     if number is None:
-        raise UnusableCellError(f"is not an integer. {_DECLARE}, or link the column as text")
+        raise UnusableCellError(Message.of("is not an integer. {advice}, or link the column as text", advice=_DECLARE))
     if number[2]:
         _require_exact(number[1])
     return str(int(number[1]))
@@ -168,12 +175,16 @@ def _require_exact(digits: str) -> None:
 def _date(text: str, day_first: bool | None) -> datetime.date:
     parts = next((found.groupdict() for pattern in _DATES if (found := pattern.fullmatch(text))), None)
     if _SERIAL.fullmatch(text):
-        raise UnusableCellError("is a number, not a date. If it is an Excel date, pass --read-as excel-date=COLUMN")
+        raise UnusableCellError(
+            Message.of("is a number, not a date. If it is an Excel date, pass --read-as excel-date=COLUMN")
+        )
     if parts is None:
         raise UnusableCellError(_NO_DATE)
     # Midnight in Berlin is 23:00 of the day before in UTC.
     if parts["zone"] and parts["clock"].strip("0:."):
-        raise UnusableCellError("is a time with a time zone, so its date depends on the zone. Export it as a date")
+        raise UnusableCellError(
+            Message.of("is a time with a time zone, so its date depends on the zone. Export it as a date")
+        )
     if "first" in parts:
         day, month = _day_and_month(int(parts["first"]), int(parts["second"]), day_first)
     elif "name" in parts:
@@ -185,15 +196,19 @@ def _date(text: str, day_first: bool | None) -> datetime.date:
     try:
         return datetime.date(int(parts["year"]), month, day)
     except ValueError:
-        raise UnusableCellError(f"is not a date that exists in the calendar. {_DECLARE}, or link it as text") from None
+        raise UnusableCellError(
+            Message.of("is not a date that exists in the calendar. {advice}, or link it as text", advice=_DECLARE)
+        ) from None
 
 
 def _day_and_month(first: int, second: int, day_first: bool | None) -> tuple[int, int]:
     if day_first is None:
         if first != second and 1 <= first <= 12 and 1 <= second <= 12:
             raise UnusableCellError(
-                "is a date such as 03/04/2020, which may be in March or in April. Pass --read-as day-first or "
-                "--read-as month-first"
+                Message.of(
+                    "is a date such as 03/04/2020, which may be in March or in April. Pass --read-as day-first or"
+                    " --read-as month-first"
+                )
             )
         day_first = first > 12
     return (first, second) if day_first else (second, first)

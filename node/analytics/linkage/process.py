@@ -13,6 +13,7 @@ from node.analytics.linkage.ids import ids_of
 from node.analytics.linkage.messages import Advanced, Build, IdTable, Load, Reported, Start, Started
 from node.analytics.linkage.outputs import require_kept_columns, write_deduplicated, write_matched
 from node.analytics.linkage.protocol import Attempt
+from node.base.messages import Message
 from node.base.sandbox.extra_files import digest_of
 from node.base.sandbox.worker import Reply, serve
 from node.ledger.contracts.linkages import Purpose
@@ -107,15 +108,17 @@ def _build(request: Build, rows: bytes, keys: bytes, seed: bytes) -> Reply:
 def _require_header(table: IdTable) -> None:
     if header_notes(file_source(Path(table.path)), parse_read_as(table.read_as)):
         raise LinkageError(
-            "the data set seems to have no header row, and the linkage would publish its column names forever. Add "
-            "the table with its header. If these really are the names, pass --read-as header"
+            Message.of(
+                "the data set seems to have no header row, and the linkage would publish its column names "
+                "forever. Add the table with its header. If these really are the names, pass --read-as header"
+            )
         )
 
 
 def _require_unchanged(table: IdTable) -> None:
     path = Path(table.path)
     if digest_of(path) != table.sha256:
-        raise LinkageError(f"{path.name} changed while it was being read")
+        raise LinkageError(Message.of("{file} changed while it was being read", file=path.name))
 
 
 def main() -> None:

@@ -16,6 +16,7 @@ from pyarrow import parquet
 
 from node.analytics.linkage.errors import LinkageError
 from node.analytics.linkage.ids import Ids
+from node.base.messages import Message
 from node.tables.matching import match_names
 from node.tables.raw import Numbers, listed
 from node.tables.read_as import ReadAs
@@ -75,11 +76,24 @@ def kept_columns(
     for column in wanted:
         name = next(iter(match_names([column], names)), None)
         if name is None:
-            raise LinkageError(f"{source.name} has no column {column}; it has {listed(names)}")
+            raise LinkageError(
+                Message.of(
+                    "{name} has no column {column}; it has {columns}",
+                    name=source.name,
+                    column=column,
+                    columns=listed(names),
+                )
+            )
         if name in ids:
-            raise LinkageError(f"{name} is part of the id, which the common key replaces: remove it from --columns")
+            raise LinkageError(
+                Message.of(
+                    "{column} is part of the id, which the common key replaces: remove it from --columns", column=name
+                )
+            )
         if match_names([key_column], [name]):
-            raise LinkageError(f"{name} is the name of the new common key: remove it from --columns")
+            raise LinkageError(
+                Message.of("{column} is the name of the new common key: remove it from --columns", column=name)
+            )
         kept.append(name)
     return list(dict.fromkeys(kept))
 
@@ -120,7 +134,9 @@ def _read_all(
         parts.append(pa.table({name: plain(cells[name]) for name in columns}))
     whole = pa.concat_tables(parts)
     if whole.num_rows != len(numbers):
-        raise LinkageError(f"cannot tell which lines of {source.name} are rows. Remove its totals and footnotes")
+        raise LinkageError(
+            Message.of("cannot tell which lines of {file} are rows. Remove its totals and footnotes", file=source.name)
+        )
     whole = with_lossless_types(whole, table.types, has_zones=True)
     return {name: whole[name] for name in columns}, {name: table.types[name] for name in columns}
 
