@@ -55,6 +55,7 @@ async def test_an_admin_finds_a_variable_and_excludes_a_person(network, visit, t
 
     await page.goto(f"{east.address}/data")
     await page.get_by_text("Exclude persons who have opted out").click()
+    await page.locator("#excluded-data").select_option("patients")
     await page.get_by_label("Column that identifies persons").fill("patient_id")
     await page.get_by_label("Their ids").fill("7\n")
     stored = await page.evaluate("JSON.stringify(sessionStorage)")
