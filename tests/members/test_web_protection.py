@@ -6,8 +6,10 @@ import re
 
 import pytest
 
+from node.api import InvalidArgument
 from node.api.data_results import retired_text
 from node.app.documents.auditfile import audit_in, check_readable, readable_audit
+from node.app.folder.users import Users
 from node.app.text.timestamps import iso
 from node.base.codec import encode
 from node.edge.rpc.actor import Actor, acting_as
@@ -16,14 +18,16 @@ from node.ledger.contracts import access, rules
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.system import head
-from node.testing.cluster import WAIT_S
+from node.testing.cluster import WAIT_S, Cluster
 from node.web import pages
 from tests.members.test_opt_out import owner
 from tests.members.test_opt_out_elsewhere import share_held_keys
-from tests.members.test_stop_remains import joined
+from tests.members.test_sharing_remotely import preset
+from tests.members.test_stop_remains import command, joined
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in
 from tests.tools.linkage_members import BANK, INSURER, id_of, linkers
+from tests.tools.monthly_linkage import MATCHED, monthly
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant
 from tests.tools.study_cluster import study_cluster
 
@@ -238,3 +242,75 @@ async def test_a_rebuild_that_needs_a_fetch_says_so_and_fetches(tmp_path, monkey
 
         assert "3 行" in await submit(admin, "data.rebuild", rebuild)
         assert (await member.data.lineage("both"))["update"] is None
+
+
+async def press(browser, path, action, **entries):
+    """Submit a page's first form for an action with these entries, and confirm each question."""
+    fields = dict(preset((await browser.open(path))[2], action)) | entries
+    status, _, page = await browser.open(f"/do/{action}", fields)
+    while 'class="answer"' in page:
+        status, _, page = await browser.open(f"/do/{action}", preset(page))
+    assert status in (200, 303), visible(page)
+
+
+@pytest.mark.tier("release")
+async def test_repeats_are_approved_and_a_match_is_linked_again_and_deleted_in_forms(tmp_path, monkeypatch):
+    async with (
+        monthly(tmp_path) as scene,
+        dashboard(scene.net.cluster, org=BANK) as (bank, _, banker),
+        dashboard(scene.net.cluster, org=INSURER) as (insurer, _, underwriter),
+    ):
+        await scene.sign()
+        first = await scene.propose()
+        choices = {"data_set": "insurer/customers", "id_columns[]": "nid", "columns[lines]": INSURER, "name": "matched"}
+        repeats = {"ids_max": "1000", "repeat_under": scene.agreement.hex()}
+        await press(underwriter, f"/linkages/{first.hex()}", "linkages.approve", **choices, **repeats)
+        await scene.net.until(first, "done")
+        await scene.net.cluster.until_height(insurer.height)
+        await scene.join()
+        await scene.add(BANK, range(40))
+        share_held_keys(monkeypatch, bank)
+
+        await press(banker, "/data/lineage?data=all", "data.rebuild")
+
+        assert scene.joined() == {person: person if person >= 18 else None for person in range(40)}
+
+        await press(banker, f"/data/lineage?data={MATCHED}", "data.remove", version="1", with_derived="yes")
+
+        assert (await scene.bank.data.lineage(MATCHED))["version"] == 2
+        with pytest.raises(InvalidArgument, match="version 1 of insurer/matched is not in your vault"):
+            await scene.bank.data.lineage(MATCHED, version=1)
+
+
+@pytest.mark.tier("release")
+async def test_a_grant_is_extended_a_version_resumed_and_all_use_stopped_in_forms(tmp_path, monkeypatch):
+    async with (
+        Cluster(2, network="memory") as cluster,
+        owner(cluster["m1"]) as member,
+        dashboard(cluster) as (m1, login, admin),
+    ):
+        share_held_keys(monkeypatch, m1)
+        for rows in ("key\n1\n2\n", "id\n3\n4\n"):
+            await add_rows(cluster, "m1/patients", rows, tmp_path)
+        granted = await grant(cluster, "m1/patients", "m2", Operation.DOWNLOAD)
+        assert "<td>m2</td>" in (await admin.open("/data"))[2].partition('id="own"')[2]
+        assert "m2" in (await command(cluster, "data", "list")).output.partition("grants")[0]
+
+        await press(admin, "/permits", "permits.confirm", version="1")
+
+        events = [entry["event"] for entry in (await member.audit.trail(data="patients"))["entries"]]
+        assert events.count("permit-confirmed") == 1
+
+        await member.data.exclude("patients", column="id", ids=[3])
+        await press(admin, "/data/lineage?data=patients", "data.resume")
+
+        retired = (await member.data.lineage("patients"))["retired"]
+        assert [(each["version"], each["is_paused"]) for each in retired] == [(1, False), (2, False)]
+
+        approver = await signed_in(m1, login, "ann", roles=["approver"])
+        await press(approver, "/data/lineage?data=patients", "permits.stop_data")
+        Users(m1.folder).remove("ann")
+
+        assert (await member.permits.show(granted.hex()))["state"] == "stopped"
+        entries = (await member.audit.trail(person="ann"))["entries"]
+        assert "permit-stopped" in [entry["event"] for entry in entries], "a removed user can still be audited"
