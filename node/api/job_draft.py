@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.base.findings.acceptance import accepting, require_accepted
+from node.base.messages import Message, plain
 
 if TYPE_CHECKING:
     # Imported lazily: it loads pyarrow.
@@ -28,14 +29,22 @@ class Draft:
         With `epsilon`, the job is differentially private. Raises `FindingError` if its ranges and categories then come
         from the rows, unless `Jobs.draft` was told to accept `ranges-from-rows`.
         """
-        label = f"the risk of {self.job.event}" if self.job.event else self.job.label.name
+        default_name, default_purpose = default_texts(self)
         text = self.job.text(
             source=self.source,
             out=str(file),
-            name=name or f"Predict {label}",
-            purpose=purpose or self.purpose or f"to predict {label}",
+            name=name or plain(default_name),
+            purpose=purpose or plain(default_purpose),
             epsilon=epsilon,
         )
         with accepting(self.accepted):
             require_accepted(self.job.findings(is_private=epsilon is not None))
         return text
+
+
+def default_texts(draft: Draft) -> tuple[str, str]:
+    """The name and the purpose of a job whose author gives none."""
+    label = draft.job.label.name
+    if draft.job.event:
+        label = Message.of("the risk of {event}", event=draft.job.event)
+    return Message.of("Predict {label}", label=label), draft.purpose or Message.of("to predict {label}", label=label)

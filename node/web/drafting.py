@@ -185,7 +185,7 @@ async def _change(
 async def _draft_again(request: Request, member: Member, draft: Draft) -> Draft:
     data = await _rows(request, member, draft)
     try:
-        drafted = await run_worker(request, "draft", data=data, **draft.choices)
+        drafted = await run_worker(request, "draft", data=data, language=language_of(request), **draft.choices)
     except ExplainedError as error:
         # A format hint may have changed the names.
         with suppress(ExplainedError):

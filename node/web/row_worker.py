@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from node.api import Member
 from node.api.datasets.local_data import find_data, with_encoding
-from node.api.job_draft import Draft
+from node.api.job_draft import Draft, default_texts
 from node.api.models import Predictions
 from node.app.authoring.drafts.columns import Input
 from node.app.consent.datasets.outdated import OUTDATED_CODES
@@ -26,6 +26,7 @@ from node.base.table_formats import plain_suffix, table_kind
 from node.edge.rpc.actor import Actor, acting_as
 from node.tables import file_source, open_rows, parse_read_as
 from node.tables.reading import open_raw
+from node.web.i18n import Translations
 
 SHOWN_ROWS: Final = 5
 SHOWN_COLUMNS: Final = 6
@@ -43,12 +44,19 @@ async def columns(member: Member, data: str, read_as: Sequence[str] = ()) -> dic
 
 
 async def draft(
-    member: Member, data: str, name: str = "", purpose: str = "", epsilon: float | None = None, **options: Any
+    member: Member,
+    data: str,
+    language: str,
+    name: str = "",
+    purpose: str = "",
+    epsilon: float | None = None,
+    **options: Any,
 ) -> dict[str, Any]:
     """The job file that `lepton job new` would write, and what that command says about its columns."""
     drafted: Draft = await member.jobs.draft(data, **options)
     job = drafted.job
-    text = drafted.text("job.toml", name=name, purpose=purpose, epsilon=epsilon)
+    default_name, default_purpose = map(Translations(language).message, default_texts(drafted))
+    text = drafted.text("job.toml", name=name or default_name, purpose=purpose or default_purpose, epsilon=epsilon)
     plan = job.plan(is_private=epsilon is not None)
     return {
         "text": text,

@@ -159,7 +159,7 @@ async def test_a_draft_offers_the_other_sheet_and_is_chinese_without_options(tmp
         form, legend = await submit(ann, {"upload@": await upload(ann, "cases.xlsx", book)})
         form["read_as[=sheet]"] = "Cases"
         _, cases = await submit(ann, form)
-        _, chinese = await submit(ann, form | {"label": "ill", "name": "病情", "purpose": "研究"})
+        _, chinese = await submit(ann, form | {"label": "ill"})
         ann.cookies[COOKIE] = "en"
         review = (await ann.open(f"/jobs/new/{form['draft']}/review"))[2]
 
@@ -167,6 +167,7 @@ async def test_a_draft_offers_the_other_sheet_and_is_chinese_without_options(tmp
     assert '<option value="ill"' in cases
     assert [english(page) for page in (legend, chinese)] == [[], []]
     assert "可能是标识符" in chinese
+    assert "用于预测 ill" in words(chinese)
     assert "--" not in words(review)
     assert offered_hints(review) == ["excel-date=admitted_date"]
 

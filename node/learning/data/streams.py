@@ -18,6 +18,7 @@ import torch
 from blake3 import blake3
 from torch.utils.data import DataLoader, IterableDataset, get_worker_info
 
+from node.base.messages import Message
 from node.learning.data.collation import tensors_in
 from node.learning.data.sampling import Batching, Mask, length_of
 from node.learning.program.errors import ProgramError
@@ -25,7 +26,7 @@ from node.learning.program.loader import bytes_of
 
 EXAMPLES_MAX: Final = 2_000_000
 """A stream without a length counts as endless after this many examples."""
-SHUFFLED_STREAM: Final = (
+SHUFFLED_STREAM: Final = Message.of(
     "The IterableDataset shuffles itself even outside of training, so its examples cannot be matched with rows. Give "
     "it the attribute `training = True`, and shuffle only while that is true."
 )
