@@ -127,6 +127,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         page("/agreements/{agreement}", data.agreement, "pages.data"),
         # A form returns to these if it has created nothing yet.
         *(page(path, data.data, "pages.data") for path in ("/requests/", "/agreements/", "/linkages/")),
+        page("/tasks/", resources.resources, "pages.resources"),
         page("/contracts/edit", editor.page, "contracts.check"),
         Route("/contracts/edit", editor.check, methods=["POST"], name="contracts.check"),
         page("/contracts/{owner}/{name}", contracts.contract, "pages.data"),
