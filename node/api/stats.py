@@ -199,11 +199,13 @@ class Stats(Queries):
     async def approve(self, query: str, *, comment: str = "") -> Outcome:
         """Approve a query that its study does not permit automatically, after confirmation. `comment` stays local."""
         summary = await self.get(query)
-        notes = [f"{summary['analyst']} asks: {query_text(summary['query'])}", summary["decision"]]
+        asked = Message.of("{analyst} asks: {query}", analyst=summary["analyst"], query=query_text(summary["query"]))
+        notes = [asked, summary["decision"]]
         if summary.get("cost"):
-            notes.append(f"It is charged ε = {epsilon_of(summary['cost']):.3g} at δ = 1e-05. Refusing refunds that.")
+            template = "It is charged ε = {epsilon:.3g} at δ = 1e-05. Refusing refunds that."
+            notes.append(Message.of(template, epsilon=epsilon_of(summary["cost"])))
         # Ask even if no decision seems to be needed, because the ledger can need one a moment later.
-        words = f"Answer query {short(summary['id'])} with your data?"
+        words = Message.of("Answer query {id} with your data?", id=short(summary["id"]))
         self._session.confirm(Question(notes=tuple(filter(None, notes)), words=words))
         with commenting(comment):
             return accepted(await self._session.client.approve_query(bytes.fromhex(summary["id"])))

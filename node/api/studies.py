@@ -29,6 +29,7 @@ from node.api.study.consent import give_consent, require_consent_possible, submi
 from node.api.study.refresh import TIMEOUT_S, refresh
 from node.app.authoring.files.about_table import why_not_proposed
 from node.app.text.open_studies import OPEN
+from node.app.text.study_text import consent_refusal
 from node.base.findings.acceptance import accepting
 from node.base.messages import Message
 from node.base.read_hints import header_hints
@@ -336,7 +337,8 @@ class Studies:
         terms = await self._terms(base.model_copy(update={"plan": plan, "owners": owners}), details["id"])
         exposed = [org for org in details["owners"] if org not in (*terms.owners, *details["allow_without"])]
         if exposed and details["used"]:
-            raise InvalidArgument(studies.consent_needed(parse_digest(details["id"], "study"), exposed))
+            reason = studies.consent_needed(parse_digest(details["id"], "study"), exposed)
+            raise InvalidArgument(consent_refusal(reason))
         changed = [] if details["plan"] is None else changes(plan_of(details), plan)
         if data is not None:
             if not changed and file is None:

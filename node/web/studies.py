@@ -21,6 +21,7 @@ from node.web.i18n import Translations, language_of
 from node.web.pages import PageData
 from node.web.permissions import is_assigned, without_paths
 from node.web.sessions import may
+from node.web.study_endings import with_page_advice
 
 GRID_POINTS_SHOWN = 8
 
@@ -72,6 +73,7 @@ async def query_detail(member: Member, request: Request) -> PageData:
     is_final = query["state"] in ("done", "withheld")
     study = await member.studies.get(query["study"])
     facts: dict[str, Any] = {"query": query, "org": org, "study": study, "report": None, "error": ""}
+    facts["advice"] = with_page_advice(query["advice"])
     facts["offline"] = sorted(offline_members(status).intersection(query["sites"]))
     facts["people"] = await people(member, request, query["id"], query["analyst"]) if query["decision"] else None
     is_own = await is_assigned(request, "study", study["id"])
@@ -80,7 +82,7 @@ async def query_detail(member: Member, request: Request) -> PageData:
             report = (await member.stats.result(query["id"])).report
             await request.app.state.access_log.viewing_result(request, study["id"], query["id"])
         except ExplainedError as error:
-            facts["error"] = without_paths(request, str(error))
+            facts["error"] = with_page_advice(without_paths(request, str(error)))
         else:
             facts["report"] = {"title": report.title, "body": Markup(await asyncio.to_thread(body, report))}
     return PageData("query.html", "Query", facts, is_live=facts["report"] is None, is_assigned=is_own)

@@ -20,6 +20,7 @@ FROZEN = (
     "app/documents/",
     "core/permits/gate.py",
     "engine/tasks/reasons.py",
+    "app/text/study_text.py:CONSENT_REFUSALS",
     "app/daemon/studies/agent.py:DATA_UNUSABLE",
     "analytics/reports/",
     "analytics/sums/vetoes.py",

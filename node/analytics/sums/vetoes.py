@@ -4,7 +4,7 @@ from node.analytics.errors import Blocked, Rule
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure
 
-_ADVICE = {
+VETO_ADVICE = {
     Rule.COHORT_SIZE: (
         "Cohort {cohort} is empty, or it includes or excludes fewer than {k} of a site's rows. Choose another with "
         "--cohort. If an owner has turned trimming off, it can approve a `lepton study amend` with --trim-cohorts."
@@ -50,6 +50,6 @@ def explain_veto(procedure: Procedure, rule: Rule) -> str:
     """What to change. It depends only on the query, so it cannot point to a site."""
     query = procedure.analysis.query
     columns = ", ".join(query.complete_columns)
-    return procedure.explain_veto(rule) or _ADVICE[rule].format(
+    return procedure.explain_veto(rule) or VETO_ADVICE[rule].format(
         cohort=query.cohort, k=procedure.analysis.k, columns=columns
     )

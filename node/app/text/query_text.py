@@ -1,7 +1,7 @@
 """Writes a query as the command that asks it, for the owners who approve and audit it.
 
 The text walks the fields of the query's model, so a new field appears without a change here. It is never stored: the
-ledger and the audit trail keep the fields.
+ledger and the audit trail keep the fields. A page rewords the options, as in `table1 age, by: sex`.
 """
 
 import shlex
@@ -16,6 +16,7 @@ from node.analytics.spec.mixed import Mixed
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression, quote
 from node.analytics.spec.validation import Validate
+from node.base.messages import Message
 from node.base.ml.accounting import MILLIONTHS
 
 _QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
@@ -43,18 +44,20 @@ def query_text(fields: Mapping[str, Any] | None, *, with_cost: bool = True) -> s
     try:
         query = _QUERY.validate_python(fields)
     except ValidationError:
-        return "an invalid query"
+        return Message.of("an invalid query")
     arguments = _arguments(query)
-    options = [word for name in _option_fields(query) for word in _option(name, getattr(query, name))]
+    options = Message(*(option for name in _option_fields(query) for option in _options(name, getattr(query, name))))
     if any(word.startswith("-") for word in arguments):
         # A column with such a name must not look like an option.
-        command = shlex.join([query.kind, *options, "--", *arguments])
+        command = Message.of(
+            "{kind}{options} -- {arguments}", kind=query.kind, options=options, arguments=shlex.join(arguments)
+        )
     else:
-        command = shlex.join([query.kind, *arguments, *options])
+        command = Message(shlex.join([query.kind, *arguments]), options)
     if not (with_cost and query.cost):
         return command
     # --spend is a share of the study's budget, which the query does not contain.
-    return f"{command} # privacy cost: μ² = {Decimal(query.cost) / MILLIONTHS}"
+    return Message.of("{query} # privacy cost: μ² = {cost}", query=command, cost=Decimal(query.cost) / MILLIONTHS)
 
 
 def _arguments(query: Query) -> list[str]:
@@ -80,13 +83,14 @@ def _option_fields(query: Query) -> list[str]:
     return leading + others
 
 
-def _option(field: str, value: object) -> list[str]:
+def _options(field: str, value: object) -> list[str]:
+    """Each begins with a space."""
     name = _OPTION_NAMES.get(field, field).replace("_", "-")
     if value is True:
-        return [f"--{name}"]
+        return [Message.of(" --{flag}", flag=name)]
     if value is False:
-        return [f"--no-{name}"]
-    return [word for text in _values(value) for word in (f"--{name}", text)]
+        return [Message.of(" --{flag}", flag=f"no-{name}")]
+    return [Message.of(" --{option} {value}", option=name, value=shlex.quote(text)) for text in _values(value)]
 
 
 def _values(value: object) -> list[str]:

@@ -1,7 +1,17 @@
 """A study's state and changes, as the command line and the dashboard show them."""
 
-from node.base.messages import Message
+from typing import Final
+
+from node.base.messages import Message, recognize, without_label
 from node.edge.rpc.study_shapes import StudyComparison, StudySummary
+
+CONSENT_REFUSALS: Final = {
+    "study-needs-consent": (
+        "The same queries with and without {members} can reveal single rows. "
+        "To consent, each must run: lepton study allow-without-me {study}"
+    ),
+}
+"""A contract fixes this wording."""
 
 
 def study_state(study: StudySummary) -> str:
@@ -19,6 +29,11 @@ def is_blocked(study: StudySummary) -> bool:
     if not blocked:
         return False
     return not blocked.isdisjoint(study["owners"]) or blocked.issuperset(study["analysts"])
+
+
+def consent_refusal(reason: str) -> str:
+    """The text of the contract's `consent_needed`, so that it can be translated. An error keeps its own code."""
+    return without_label(recognize(reason, CONSENT_REFUSALS))
 
 
 def change_notes(comparison: StudyComparison) -> list[str]:

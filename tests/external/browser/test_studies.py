@@ -39,7 +39,7 @@ async def test_a_study_is_approved_and_its_results_are_read(open_link, tmp_path)
         await net.approve("m3")
 
         histogram = await net.ask(Histogram(column="age", by="sex"))
-        await page.get_by_role("link", name="histogram age --by sex").click()
+        await page.get_by_role("link", name="histogram age, by: sex").click()
         await owner.look("query-waiting")
         await page.get_by_role("button", name="Approve").click()
         await page.get_by_role("button", name="Yes").click()

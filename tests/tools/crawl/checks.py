@@ -73,6 +73,8 @@ def untranslated_texts():
 
     def recording(translations, text, /, **facts):
         is_known = translations.language != "zh" or text in catalogue("zh", "texts")
+        # A message has its entry by its code or its template.
+        is_known = is_known or translations.message(text) != text
         if not is_known and not NAME.fullmatch(str(text)):
             texts.append(str(text))
         return translate(translations, text, **facts)

@@ -14,6 +14,7 @@ from node.analytics.sums.vetoes import explain_veto
 from node.app.consent.entries.open_queries import is_awaited, needs_person
 from node.app.daemon.studies.charges import limit_of
 from node.app.text.keep_until import last_day
+from node.base.messages import Message
 from node.base.ml.accounting import epsilon_of
 from node.base.ports import StateReader
 from node.base.types import OrgId
@@ -142,6 +143,9 @@ def query_summary(state: StateReader, study: StudyView, query: JobView, org: Org
     if query.state is JobState.FAILED and rule is None and (why := why_obsolete(query)) is not None:
         advice = f"{why} Ask again."
     waiting = [other for other in query.terms.participants if is_awaited(query, other)]
+    decision = ""
+    if needs_person(study, query, org):
+        decision = Message.of("The study does not approve {kind} queries automatically.", kind=query.name)
     return {
         "id": query.id.hex(),
         "study": study.id.hex(),
@@ -158,9 +162,7 @@ def query_summary(state: StateReader, study: StudyView, query: JobView, org: Org
         "masked": query.aggregation.secure,
         "round": query.shown_round,
         "digest": query.model.hex() if query.state is JobState.DONE and query.model is not None else None,
-        "decision": (
-            f"The study does not approve {query.name} queries automatically." if needs_person(study, query, org) else ""
-        ),
+        "decision": decision,
         "cost": query.privacy_cost or 0,
         "refunded": query.privacy_cost is not None and not _is_charged(state, query),
     }

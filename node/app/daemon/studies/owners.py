@@ -16,6 +16,7 @@ from node.app.daemon.studies.amendments import spellings
 from node.app.daemon.studies.table_uses import Table
 from node.app.daemon.studies.waivers import as_approved, is_exclusive, waiving_owners
 from node.app.folder.selections import data_name
+from node.app.text.study_text import consent_refusal
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.ports import StateReader
@@ -123,18 +124,23 @@ class OwnerConsent:
 
     def _refusal(self, study: StudyView, other: StudyView, including: StudyView, exposed: list[OrgId]) -> str:
         other_id = other.id.hex()[:8]
-        why = studies.consent_needed(including.id, exposed)
+        why = consent_refusal(studies.consent_needed(including.id, exposed))
         if other.origin != study.origin:
-            why = f"Study {including.id.hex()[:8]} is exclusive. {why}"
+            why = Message.of("Study {study} is exclusive. {why}", study=including.id.hex()[:8], why=why)
         if including is study and study.state is StudyState.PROPOSED:
-            why += (
-                f"\nThe smaller study {other_id} was proposed later, so you can also add owners by amending that one."
+            why += "\n" + Message.of(
+                "The smaller study {study} was proposed later, so you can also add owners by amending that one.",
+                study=other_id,
             )
         if other.origin != study.origin and self._table(other) is None:
-            lost = f"{self.org} has lost its record of study {other_id}"
-            why = f"{lost}, so it must assume that both have the same table. {why}"
+            why = Message.of(
+                "{org} has lost its record of study {study}, so it must assume that both have the same table. {why}",
+                org=self.org,
+                study=other_id,
+                why=why,
+            )
         if not other.asked:
-            why += f"\nOr end study {other_id}, which has no queries."
+            why += "\n" + Message.of("Or end study {study}, which has no queries.", study=other_id)
         return why
 
     def _uses(self, study: StudyView, table: Table | None) -> bool:
