@@ -286,7 +286,9 @@ class Jobs:
 
     @takes_accept
     async def propose_again(self, job: str, *, without: Sequence[str] = (), accept: Sequence[str] = ()) -> Outcome:
-        """Propose this member's refused or withdrawn job again, with the same terms. It must have no program.
+        """Propose this member's refused or withdrawn job again, with the same terms.
+
+        It must have no program, and send no model to a member that took no part in training it, as an evaluation does.
 
         Args:
             job: The job. All participants must approve the new one, also those that had approved this one.

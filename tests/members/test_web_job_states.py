@@ -175,3 +175,38 @@ async def test_the_headline_is_the_commands_and_a_refused_continuation_runs_when
     assert f"AUC {value} ({kind})" in elsewhere
     assert re.search(f'id="parent">[^<]*<a href="/jobs/{first}">Late</a>', review)
     assert (continued["state"], continued["parent"]["job"]) == ("done", first)
+
+
+@pytest.mark.tier("release")
+async def test_proposing_again_sends_a_model_to_no_new_member(tmp_path):
+    async with tree_members(tmp_path, 3) as network:
+        jobs = network.clients["m1"].jobs
+        first = await network.propose(tree_job(rounds=1, participants=["m1", "m2"]))
+        for org in ("m1", "m2"):
+            await network.clients[org].jobs.approve(first, network.files[org])
+        await network.ended(first)
+        wider = await jobs.continue_from(first, participants=["m3"])
+        evaluation = await jobs.evaluate(first, ["m3"])
+        await jobs.withdraw(wider.id)
+        await jobs.withdraw(evaluation.id)
+
+        with pytest.raises(InvalidArgument, match="parent model to m3, which only an admin may do"):
+            await jobs.propose_again(wider.id)
+        with pytest.raises(InvalidArgument, match="an admin must propose a new one"):
+            await jobs.propose_again(evaluation.id)
+        again = await jobs.get((await jobs.propose_again(wider.id, without=["m3"])).id)
+
+    assert (again["participants"], again["minimum"], again["parent"]["job"]) == (["m1", "m2"], 2, first)
+
+
+@pytest.mark.tier("release")
+async def test_proposing_again_lowers_the_minimum_only_to_the_number_of_participants(tmp_path):
+    async with tree_members(tmp_path, 4) as network:
+        jobs = network.clients["m1"].jobs
+        terms = {"name": "Late", "purpose": "tests", "rounds": 2, "minimum": 4, "aggregation": {"secure": False}}
+        first = await network.propose({**terms, "recipe": LOGISTIC})
+        await jobs.withdraw(first)
+
+        again = await jobs.get((await jobs.propose_again(first, without=["m4"])).id)
+
+    assert again["minimum"] == 3

@@ -41,7 +41,7 @@ async def propose_continuation(
 ) -> Outcome:
     """See `Jobs.continue_from`."""
     previous = require_training(job)
-    left = await _without_right_to_model(session, previous)
+    left = await without_right_to_model(session, previous)
     named = [parse_org(org) for org in participants]
     orgs = participants_after(previous["participants"], named, without, left)
     members = await session.require_members(set(orgs) - set(previous["participants"]))
@@ -72,7 +72,7 @@ async def propose_continuation(
     return await session.send("training", *call)
 
 
-async def _without_right_to_model(session: Session, job: Job) -> set[str]:
+async def without_right_to_model(session: Session, job: Job) -> set[str]:
     """The other members that have left the job, except those whose daemons left for its obsolete terms."""
     left = set(job["left_out"]) - {session.settings.org}
     had_to_leave = {org for org in left if job["left_out"][org].endswith(OBSOLETE_RULE)}

@@ -7,18 +7,23 @@ from node.api.errors import InvalidArgument
 from node.api.models import read_model
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job
+from node.api.training.continuations import without_right_to_model
 from node.app.authoring.files.job_proposal import JobProposal
-from node.app.consent.entries.approvals import terms_of
+from node.app.consent.entries.job_claims import has_proposed
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import call_ref
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
-from node.app.jobs.continuation import participants_after, too_few_for_masks, with_masks_for, with_optimizer_state
-from node.app.jobs.evaluation import EvaluationProposal
+from node.app.jobs.continuation import (
+    participants_after,
+    require_approved,
+    too_few_for_masks,
+    with_masks_for,
+    with_optimizer_state,
+)
 from node.app.jobs.repeating import why_not_again
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
-from node.core.permits import Kind, Name
 from node.edge.rpc import Outcome
 from node.edge.rpc.model_shapes import ModelParent
 from node.engine.training.starts import stage_start
@@ -36,8 +41,10 @@ async def propose_again(session: Session, job: Job, without: Sequence[str]) -> O
     orgs = participants_after(job["participants"], (), without)
     await session.require_members(orgs)
     earlier = await run_in_thread(lambda: _own_proposal(Folder(session.folder), job["id"]))
-    proposal = _for_participants(session, earlier, orgs)
     parent = job["parent"]
+    if parent is not None:
+        await _require_right_to_model(session, parent, orgs)
+    proposal = _for_participants(session, earlier, orgs)
     if parent is not None:
         proposal = await _with_start(session, proposal, parent)
     call = proposal.call((await session.client.status())["protocol"])
@@ -51,12 +58,26 @@ def _own_proposal(folder: Folder, id_: str) -> JobView:
     with stored_ledger(folder) as state:
         job = training.job(view(state, training.CONTRACT), Digest(bytes.fromhex(id_)))
     assert job is not None, "the daemon has shown this job"
-    permit = journal_of(folder).read().last(Name.of(Kind.PROPOSAL, job.id))
-    if JobSpec.of(job).claims_start and (permit is None or permit.terms != terms_of(job)):
+    if JobSpec.of(job).claims_start and not has_proposed(journal_of(folder).read(), job):
         raise InvalidArgument(
             Message.of("This member has no record of proposing these terms, so it doesn't send their model to anyone.")
         )
     return job
+
+
+async def _require_right_to_model(session: Session, parent: ModelParent, orgs: Sequence[str]) -> None:
+    """An analyst may propose a job again, but only an admin may send a model to members that don't have it."""
+    trained = await session.client.job(bytes.fromhex(parent["job"]))
+    others = set(orgs) - {session.settings.org}
+    entitled = set(trained["participants"]) - await without_right_to_model(session, trained)
+    if added := sorted(others - entitled):
+        template = (
+            "The job would send its parent model to {members}, which only an admin may do. Leave them out, or have an "
+            "admin continue the parent job with them."
+        )
+        raise InvalidArgument(Message.of(template, members=", ".join(added)))
+    journal = await run_in_thread(journal_of(Folder(session.folder)).read)
+    require_approved(journal, trained["id"], others)
 
 
 def _for_participants(session: Session, job: JobView, orgs: Sequence[str]) -> JobProposal:
@@ -64,14 +85,13 @@ def _for_participants(session: Session, job: JobView, orgs: Sequence[str]) -> Jo
     count = len(orgs)
     terms = replace(job.terms, participants=tuple(map(OrgId, orgs)))
     options = job.options
-    if job.exact:
-        if job.aggregation.secure and count < SECURE_MINIMUM:
-            session.report(too_few_for_masks("sums"))
-        kind = EvaluationProposal if JobSpec.of(job).is_evaluation else JobProposal
-        return kind(replace(terms, minimum=count), options)
+    if job.exact and job.aggregation.secure and count < SECURE_MINIMUM:
+        session.report(too_few_for_masks("histograms"))
     if (options.start_with or 0) >= count:
         options = replace(options, start_with=None)
-    return with_masks_for(JobProposal(terms, options), len(job.terms.participants), session.report)
+    proposal = with_masks_for(JobProposal(terms, options), len(job.terms.participants), session.report)
+    # The default for fewer participants could be lower than their number requires.
+    return replace(proposal, terms=replace(terms, minimum=min(terms.minimum, count)))
 
 
 async def _with_start(session: Session, proposal: JobProposal, parent: ModelParent) -> JobProposal:

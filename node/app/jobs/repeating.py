@@ -15,6 +15,8 @@ def why_not_again(job: Job, org: str) -> str:
         return Message.of("Only a job that was refused or withdrawn can be proposed again.")
     if job["proposer"] != org:
         return Message.of("Only {proposer} can propose this job again.", proposer=job["proposer"])
+    if "evaluation" in job:
+        return Message.of("An evaluation sends its model to other members, so an admin must propose a new one.")
     spec = JobSpec.from_json(job["recipe"])
     if spec.claims_program or (spec.claims_start and job["parent"] is None):
         return Message.of(
