@@ -8,7 +8,7 @@ import re
 import pytest
 from typer.testing import CliRunner
 
-from node.api import InvalidArgument
+from node.api import InvalidArgument, NotAccepted
 from node.app.practice.plan import read_scenario
 from node.base.codec import encode
 from node.cli.main import lepton
@@ -140,6 +140,9 @@ async def test_giving_up_the_trees_is_confirmed_and_leaves_no_score(tmp_path):
         with pytest.raises(InvalidArgument, match="Only the trees of a job that is stopping"):
             await m1.client.jobs.abandon(job)
         await m1.client.jobs.stop(job)
+        await network.cluster.until(lambda: shown(network.cluster["m3"], job)["is_stopping"], WAIT_S)
+        with pytest.raises(NotAccepted) as by_another:
+            await network.clients["m3"].jobs.stop(job)
 
         question = (await browser.open("/do/jobs.abandon", {"job": job}))[2]
         await command(m1, "abandon", job)
@@ -149,6 +152,7 @@ async def test_giving_up_the_trees_is_confirmed_and_leaves_no_score(tmp_path):
         failed, printed = shown(m1, job), await command(m1, "show", job)
 
     assert f"Give up the trees of trees ({job[:16]})?" in question
+    assert by_another.value.outcome.code == "not-proposer"
     assert unconfirmed["is_stopping"]
     assert (failed["state"], failed["boosting"]["training_loss"]) == ("failed", None)
     assert "log loss" not in printed

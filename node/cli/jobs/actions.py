@@ -360,6 +360,8 @@ def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
             raise
         if outcome.final:
             details = await member.jobs.get(job)
+            # An older server doesn't say so, but only a tree job still trains after its stop.
+            details["is_stopping"] = details["state"] == "training"
             pending = with_advice(details, stopping(details))
         return outcome
 

@@ -109,8 +109,11 @@ class Withdrawals(Capability):
         return await self._transactions.wait(id_, *call, wait_s)
 
     def _is_stopping(self, id_: Digest) -> bool:
+        """Whether this member has stopped its own tree job. The ledger refuses the stop of any other member."""
         job = training.job(view(self._pending.committed, training.CONTRACT), id_)
-        return job is not None and job.active and job.stops_after is not None
+        if job is None or job.proposer != self._recorder.org:
+            return False
+        return job.active and job.stops_after is not None
 
     def _waiting_id(self, withdrawal: Withdrawal) -> Digest | None:
         """This member's transaction with the same call, if one still waits for a block."""
