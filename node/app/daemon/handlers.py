@@ -122,7 +122,7 @@ class Backend:
         self._purger = purger
         self._training = training
         self._versions = Versions(store.chain, training.results)
-        self._holdups = HoldupReader(org, store.state, Programs(folder), gate.withdrawals.has_quorum, status.offline)
+        self._programs = Programs(folder)
         self._transfers = Transfers(org, folder, store.state, transfers, self.submit)
         self._renewal = renewal
         self._lease_loads = lease_loads
@@ -175,13 +175,15 @@ class Backend:
         """
         training = view(self._store.state, "training")
         queue = JobQueue(training)
+        has_quorum = self._gate.withdrawals.has_quorum
+        holdups = HoldupReader(self._org, self._store.state, self._programs, has_quorum, self._status.offline)
         if job_id is None:
             # Omit recipes: any member can propose large ones, and a few hundred would exceed the reply size limit.
-            return [self._job_json(job, queue) for job in _listed_jobs(training)]
+            return [self._job_json(job, queue, holdups) for job in _listed_jobs(training)]
         job = self._require_job(training, job_id)
         absences = missed_round_notes(training, job, self._status.unreachable())
         details: shapes.Job = {
-            **self._job_json(job, queue),
+            **self._job_json(job, queue, holdups),
             "notes": [*self._approvals.notes(job), *absences, *self._purger.notes(job.id)],
             "figures": read_figures(training, job, self._training.results),
             "parent": self._versions.parent_of(training, job),
@@ -428,7 +430,7 @@ class Backend:
             )
         return job
 
-    def _job_json(self, job: JobView, queue: JobQueue) -> shapes.JobSummary:
+    def _job_json(self, job: JobView, queue: JobQueue, holdups: HoldupReader) -> shapes.JobSummary:
         current, result, path = job.current, job.result, self._training.results.result_path(job)
         summary: shapes.JobSummary = {
             "id": job.id.hex(),
@@ -450,7 +452,7 @@ class Backend:
             "phase": current.phase.name.lower() if current is not None else None,
             "cohort": list(current.cohort) if current is not None else [],
             "awaited": list(self._training.awaited(job)),
-            **self._holdups.read(job),  # type: ignore[typeddict-item]  # neither has an optional key
+            **holdups.read(job),  # type: ignore[typeddict-item]  # neither has an optional key
             "shortfall": job.shortfall,
             "missing": list(job.waiting_for),
             "failing": list(self._training.failures.of(job)),
