@@ -60,7 +60,9 @@ def _best_so_far(job: Job) -> Mapping[str, Any] | None:
     scored = [(entry, score) for entry in job["figures"] if entry["is_complete"] and (score := score_of(job, entry))]
     if not scored:
         return None
-    latest, _ = scored[-1]
+    latest, latest_score = scored[-1]
+    if latest_score["kind"] == OWN:
+        return latest  # A score that no other member knows selects no model.
     comparable = [(entry, score) for entry, score in scored if scored_by(entry) == scored_by(latest)]
     sign = 1 if JobSpec.from_json(job["recipe"]).selection.maximize else -1
     # In a tie, the later model wins.

@@ -49,6 +49,8 @@ def _score_lines(job: Job) -> list[str]:
     best = headline(job)
     if best is None or best.entry is None:
         return [f"{subject} of round {job['model_round']}."] if is_done and job["model_round"] is not None else []
+    if not is_done and best.score["kind"] == OWN:
+        subject = "The latest scored model is that"
     entry, number = best.entry, best.entry["training_round"]
     sentence = f"{subject} of round {number}: {score_text(job, entry)}"
     first = job["figures"][0]

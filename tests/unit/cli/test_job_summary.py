@@ -65,6 +65,19 @@ def test_a_running_job_shows_its_best_score_who_is_missing_and_the_next_command(
     ]
 
 
+def test_own_scores_select_no_best_model(show):
+    unshared = {"together": None, "pooled_scores": None, "score": None, "members": {}}
+    entry = scored(0, 0.5) | unshared
+    figures = [
+        entry | {"training_round": number, "here": entry["here"] | {"headline": value, "auc": value}}
+        for number, value in enumerate([0.5, 0.9, 0.7])
+    ]
+
+    lines = show(TRAINING | {"pooled_metrics": [], "figures": figures})
+
+    assert lines[1].startswith("The latest scored model is that of round 2: AUC 0.700")
+
+
 def test_scores_of_different_members_are_not_compared(show):
     lines = show(TRAINING | {"figures": [*TRAINING["figures"], scored(4, 0.661, ["east", "west"])]})
 
