@@ -19,6 +19,7 @@ from functools import partial
 import numpy as np
 
 from node.base.buffers.storage import in_memory, stays_on_disk
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.core.averaging.sum import Contribution, Int32s, Layout
 from node.core.averaging.sum.peaks import Groups, MeasuredSteps, Peaks, pieces_of
@@ -29,8 +30,10 @@ from node.engine.training.secure.holding import round_without_format
 from node.engine.training.step import Services, Step
 from node.engine.training.stored_steps import HeldSteps, StepsFile, StepsHeader, StepsLostError
 
-STEPS_LOST = "The training result that it has measured is missing or damaged, as after a restore from a backup"
-OTHER_FORMAT = (
+STEPS_LOST = Message.of(
+    "The training result that it has measured is missing or damaged, as after a restore from a backup"
+)
+OTHER_FORMAT = Message.of(
     "The ledger shows another format for the round than the one in which this member has encoded its update. A quorum "
     "may have forged the ledger's state: compare your ledger with those of members that you trust"
 )

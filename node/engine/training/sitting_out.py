@@ -10,7 +10,7 @@ from collections.abc import Container
 from dataclasses import replace
 from typing import Final
 
-from node.base.messages import Message
+from node.base.messages import Message, edited
 from node.base.ml.ports import LearnerError
 from node.base.types import Digest, OrgId
 from node.core.averaging import InputStatus, LedgerView, statistics_digest
@@ -149,9 +149,11 @@ class InputChecker:
         norm_max = self._services.egress.norm_max
         if norm_max is None or norm <= norm_max:
             return ""
-        return (
-            f"Its stored update has a norm of {norm:.3g}, but egress.norm_max is {norm_max:g}. To send it anyway, "
-            "raise the limit in node.toml"
+        return Message.of(
+            "Its stored update has a norm of {norm:.3g}, but egress.norm_max is {limit:g}. To send it anyway, "
+            "raise the limit in node.toml",
+            norm=norm,
+            limit=norm_max,
         )
 
     async def _least_norm(self, step: Step, previous: RunningRound | None, own: OwnUpdate) -> float:
@@ -193,16 +195,18 @@ def why_sitting_out(org: OrgId, view: LedgerView, own: OwnInput | None) -> str:
     problem = own.problem
     if not problem and job.is_measured(record.training_round) and _committed_root(org, view) is None:
         problem = STEPS_LOST
-    problem = problem or (
-        f"The {'update' if record.training_round else 'statistics file'} to which it committed is missing or damaged, "
-        f"as after a restore from a backup. If you have a copy, restore inputs/{name}"
+    problem = problem or Message.of(
+        "The {file} to which it committed is missing or damaged, as after a restore from a backup. If you have a copy, "
+        "restore inputs/{name}",
+        file=Message.of("update") if record.training_round else Message.of("statistics file"),
+        name=name,
     )
     return Message.of(
         "This member sits out round {training_round}, because it may commit only once per round. {problem}. Such "
         "a change takes effect when you restart the daemon. Otherwise it rejoins in the next round; if the job "
         "cannot get there without it, run: {lepton job leave} {job}",
         training_round=record.training_round,
-        problem=problem.rstrip("."),
+        problem=edited(problem, lambda text: text.rstrip(".")),
         job=job.id.hex()[:16],
     )
 

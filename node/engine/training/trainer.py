@@ -161,7 +161,7 @@ class Trainer:
     def _sit_out(self, step: Step, problem: str) -> LearnerError:
         """Record that this member has no input for the round, and return the error to raise."""
         step.running.data.keep(OwnInput(step.record.base, problem=problem, is_spent=True))
-        return LearnerError(f"{problem}.")
+        return LearnerError(problem + ".")
 
     async def _stored_update(self, step: Step) -> OwnUpdate | None:
         """This member's update for the round's base and scale."""
