@@ -6,6 +6,7 @@ from typing import Any, ClassVar, Final
 
 from node.app.authoring.files import tree_job
 from node.app.authoring.files.about_table import AboutTable
+from node.base.messages import Message
 from node.learning.spec.families import TREES, Family, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.recipe import Recipe
@@ -73,6 +74,8 @@ def advice_for_unknown(name: str, recipe: Any, known: Iterable[str]) -> str:
     """Where a field belongs that is not among the `known` ones at the top of a job file."""
     for table, model in (("recipe", Recipe), ("about", AboutTable), form_of(family_of(recipe)).settings):
         if name in model.model_fields:
-            return f"it belongs in [{table}]"
+            return Message.of("it belongs in [{table}]", table=table)
     closest = get_close_matches(name, sorted(known), n=1)
-    return f"did you mean `{closest[0]}`?" if closest else "see docs/reference/job-file.md"
+    if closest:
+        return Message.of("did you mean `{name}`?", name=closest[0])
+    return Message.of("see {page}", page="docs/reference/job-file.md")

@@ -156,17 +156,19 @@ class JobFile(StrictModel):
         if listed > PARTICIPANTS_MAX:
             raise ValueError(f"a job has at most {PARTICIPANTS_MAX} participants, not {listed}")
         if 0 < listed < (self.minimum or 0):
-            raise ValueError(f"`minimum` is {self.minimum}, but `participants` lists only {listed}")
+            template = "`minimum` is {minimum}, but `participants` lists only {count}"
+            raise ValueError(Message.of(template, minimum=self.minimum, count=listed))
         is_plain = self.aggregation.secure is False and self.privacy is None
         if is_plain and self.aggregation.update_limit < MAX_UPDATE_DEFAULT:
             raise ValueError(
                 "a max_update below 4 applies only to secure and private jobs; remove it, or set secure = true"
             )
         if self.patience is not None and self.privacy is not None:
-            raise ValueError(
+            template = (
                 "`patience` cannot be combined with [privacy], because early stopping would publish metrics without "
                 "noise; remove one of them"
             )
+            raise ValueError(Message.of(template))
         return self
 
     def _check_features(self) -> None:
@@ -203,8 +205,9 @@ class JobFile(StrictModel):
             job = read_job_file(file) if job is None else _normalized(job)
         warn = warn or (lambda _warning: None)
         if unknown := sorted(job.keys() - cls.model_fields.keys())[:LISTED_ERRORS_MAX]:
-            faults = [f"`{name}` ({advice_for_unknown(name, job.get('recipe'), cls.model_fields)})" for name in unknown]
-            raise JobFileError(f"{file}: unknown field {', '.join(faults)}")
+            advice = {name: advice_for_unknown(name, job.get("recipe"), cls.model_fields) for name in unknown}
+            faults = Message(", ").join(Message(f"`{name}` (", advice[name], ")") for name in unknown)
+            raise JobFileError(Message.of("{file}: unknown field {fields}", file=file, fields=faults))
         given = {name: value for name, value in overrides.items() if value not in (None, (), [])}
         try:
             parsed = cls.model_validate({**job, **given})
@@ -368,7 +371,7 @@ def _blaming(file: Path) -> Iterator[None]:
     try:
         yield
     except ValueError as error:
-        raise JobFileError(f"{file}: {error}") from error
+        raise JobFileError(Message(f"{file}: ", str(error))) from error
 
 
 FILE_TERMS: Final = tuple(
@@ -447,7 +450,8 @@ def read_job_file(file: Path) -> dict[str, Any]:
     except OversizedError as error:
         raise JobFileError(f"{file} {error}") from error
     except ValueError as error:
-        raise JobFileError(f"{file} is not valid {form}: {error}") from error
+        template = "{file} is not valid {form}: {error}"
+        raise JobFileError(Message.of(template, file=file, form=form, error=error)) from error
     return check_document(file, job)
 
 
@@ -457,9 +461,11 @@ def check_document(file: Path, job: Any) -> dict[str, Any]:
         job = _normalized(job)
     missing = [f"`{name}`" for name in _REQUIRED if name not in job] if isinstance(job, dict) else None
     if missing != []:
-        what = "must have" if file.suffix.lower() == ".toml" else "must be a JSON object with"
-        cause = f"; it has no {', '.join(missing)}" if missing else ""
-        raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`{cause}")
+        template = "{file} must be a JSON object with `name`, `purpose`, `rounds` and `recipe`{cause}"
+        if file.suffix.lower() == ".toml":
+            template = "{file} must have `name`, `purpose`, `rounds` and `recipe`{cause}"
+        cause = Message.of("; it has no {fields}", fields=", ".join(missing)) if missing else ""
+        raise JobFileError(Message.of(template, file=file, cause=cause))
     for name in ("name", "purpose"):
         # JSON can escape lone surrogates, which the ledger cannot store.
         if isinstance(text := job[name], str) and any("\ud800" <= char <= "\udfff" for char in text):

@@ -8,13 +8,15 @@ from node.app.authoring.files.job_forms import advice_for_unknown
 from node.app.authoring.files.job_proposal import JobFileError
 from node.app.authoring.files.jobfile import JobFile
 from node.app.authoring.files.protection_tables import AggregationTable
+from node.base.messages import Message
 
 
 def parse_setting(text: str) -> tuple[str, Any]:
     """The value is TOML, or else a string. An empty one removes the field. Raises `JobFileError`."""
     name, equals, value = text.partition("=")
     if not equals or not name.strip():
-        raise JobFileError(f"--set takes FIELD=VALUE, such as aggregation.weighting=rows, not {text!r}")
+        template = "--set takes FIELD=VALUE, such as aggregation.weighting=rows, not {text!r}"
+        raise JobFileError(Message.of(template, text=text))
     try:
         return name.strip(), tomllib.loads(f"value = {value}")["value"]
     except tomllib.TOMLDecodeError, RecursionError:
@@ -26,11 +28,12 @@ def apply_settings(document: dict[str, Any], settings: Mapping[str, Any]) -> Non
     for name, value in settings.items():
         *tables, key = words = name.split(".")
         if words[0] not in JobFile.model_fields:
-            raise JobFileError(f"a job file has no setting `{words[0]}`; {_advice(words[0], document)}")
+            template = "a job file has no setting `{name}`; {advice}"
+            raise JobFileError(Message.of(template, name=words[0], advice=_advice(words[0], document)))
         table = document
         for word in tables:
             if not isinstance(table := table.setdefault(word, {}), dict):
-                raise JobFileError(f"cannot set {name}, because `{word}` is not a table")
+                raise JobFileError(Message.of("cannot set {name}, because `{key}` is not a table", name=name, key=word))
         # `batch_rows` is required, and None stands for all rows.
         if value is None and key != "batch_rows":
             table.pop(key, None)
@@ -40,5 +43,5 @@ def apply_settings(document: dict[str, Any], settings: Mapping[str, Any]) -> Non
 
 def _advice(name: str, document: Mapping[str, Any]) -> str:
     if name in AggregationTable.model_fields:
-        return "it belongs in [aggregation]"
+        return Message.of("it belongs in [{table}]", table="aggregation")
     return advice_for_unknown(name, document["recipe"], JobFile.model_fields)

@@ -13,6 +13,7 @@ from typing import Any, Final, Literal, Self
 from pydantic import Field, field_validator, model_validator
 
 from node.base.limits import MAX_UPDATE_DEFAULT
+from node.base.messages import Message
 from node.edge.rpc import shapes
 from node.learning.spec.families import Family, Feature
 from node.learning.spec.fields import StrictModel
@@ -232,10 +233,11 @@ def aggregation_from_json(document: Mapping[str, Any]) -> Aggregation:
 def explain_unknown(table: str, key: str) -> str:
     """Why a table cannot have this key, and what to do."""
     if (table, key) == ("privacy", "rounds"):
-        return "[privacy] has no `rounds`: epsilon covers all of the job's rounds"
+        return Message.of("[privacy] has no `rounds`: epsilon covers all of the job's rounds")
     if (other := _TABLE_OF.get(key, table)) != table:
-        return f"`{table}.{key}` belongs in the top-level [{other}] table"
-    return f"[{table}] has no setting `{key}`; its settings are {', '.join(_SETTINGS_OF[table])}"
+        return Message.of("`{name}` belongs in the top-level [{table}] table", name=f"{table}.{key}", table=other)
+    template = "[{table}] has no setting `{key}`; its settings are {settings}"
+    return Message.of(template, table=table, key=key, settings=", ".join(_SETTINGS_OF[table]))
 
 
 def check_placement(job: Mapping[str, Any], known: Container[str]) -> None:
