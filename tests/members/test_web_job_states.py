@@ -198,7 +198,9 @@ async def test_proposing_again_sends_a_model_to_no_new_member(tmp_path):
             await jobs.propose_again(wider.id)
         with pytest.raises(InvalidArgument, match="an admin must propose a new one"):
             await jobs.propose_again(evaluation.id)
-        again = await jobs.get((await jobs.propose_again(wider.id, without=["m3"])).id)
+        with pytest.warns(UserWarning, match="histograms are not masked"):
+            outcome = await jobs.propose_again(wider.id, without=["m3"])
+        again = await jobs.get(outcome.id)
 
     assert (again["participants"], again["minimum"], again["parent"]["job"]) == (["m1", "m2"], 2, first)
 

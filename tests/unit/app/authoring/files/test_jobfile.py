@@ -11,6 +11,7 @@ from node.app.jobs.options import options_as_json, options_from_json
 from node.base.ml.ports import LearnerError
 from node.edge.rpc import shapes
 from node.ledger.protocol import LATEST
+from node.web.i18n import Translations
 
 
 def test_a_job_file_of_terabytes_is_refused_unread(tmp_path):
@@ -268,3 +269,20 @@ def test_training_settings_for_a_program_with_its_own_loop_get_a_warning(tmp_pat
 )
 def test_a_model_with_any_file_field_names_a_local_file(recipe, expected):
     assert names_local_file({"recipe": recipe}) == expected
+
+
+@pytest.mark.parametrize(
+    ("fields", "chinese"),
+    [
+        ({"rounds": 0}, "`rounds` 必须是 1 到 100000 之间的整数"),
+        ({"round": 3}, "您是指 `rounds` 吗"),
+        ({"participants": ["east"], "minimum": 2}, "`participants` 只列出了 1 个"),
+    ],
+)
+def test_a_page_can_translate_the_error_of_a_field(tmp_path, fields, chinese):
+    job = {"name": "Late", "purpose": "tests", "rounds": 2, "recipe": {}}
+
+    with pytest.raises(JobFileError) as error:
+        JobFile.read(tmp_path / "job.toml", job | fields)
+
+    assert chinese in Translations("zh").message(str(error.value))
