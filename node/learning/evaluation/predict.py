@@ -1,5 +1,6 @@
 """Applies a model file to raw rows, for prediction and evaluation."""
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from operator import itemgetter
@@ -10,6 +11,7 @@ import numpy as np
 import pyarrow
 
 from node.base.buffers.views import Buffer
+from node.base.csv_formulas import INNER_FORMULA
 from node.base.messages import Message
 from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LearnerError
@@ -245,7 +247,13 @@ def write_with_predictions(
             )
             return note, *write_columns(columns, out)
         table = table.append_column(name, pyarrow.array(cells))
-    if text_format is None or text_format.can_encode(_texts_of(columns)):
+    if text_format is None:
+        return _write(table, out)
+    texts = _texts_of(columns)
+    if re.search(f",{INNER_FORMULA}", texts):
+        # Another member chose these texts. A spreadsheet that splits at commas would find a formula in them.
+        text_format = replace(text_format, separator=",")
+    if text_format.can_encode(texts):
         return _write(table, out, text_format)
     note = Message.of(
         "the predictions are written as UTF-8, because {encoding} lacks characters of the model's label or classes",

@@ -59,6 +59,12 @@ def test_a_class_that_the_encoding_lacks_makes_the_file_unicode(tmp_path):
     assert "written as UTF-8" in note
 
 
+def test_a_class_with_a_formula_after_a_comma_is_quoted_in_a_comma_file(tmp_path):
+    content, _ = written(tmp_path, b"id;age\na;61\nb;40\n", columns={"class": ["x,=1+1", "y"]})
+
+    assert content == b'id,age,class\na,61,"x,=1+1"\nb,40,y\n'
+
+
 def test_another_format_gives_unicode_with_a_mark(tmp_path):
     content, _ = written(tmp_path, b'{"id": "a"}\n{"id": "b"}\n', name="rows.jsonl")
 
