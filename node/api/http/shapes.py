@@ -23,7 +23,7 @@ _JOB_SUMMARY = (
 )
 _STUDY_SUMMARY = (
     "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used "
-    "expires_ms amends superseded_by about keep_until privacy is_refresh deferred following"
+    "blocked expires_ms amends superseded_by about keep_until privacy is_refresh deferred following"
 )
 FIELDS: dict[type, str] = {
     shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round "
