@@ -6,7 +6,7 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.compute.submission_text import submission_rows
-from node.app.text.units import format_duration, format_mb
+from node.app.text.units import exact_duration, format_duration, format_mb
 from node.edge.rpc.inbox_shapes import ids_of
 from node.web.pages import PageData
 from node.web.sessions import may
@@ -40,5 +40,6 @@ async def resources(member: Member, request: Request) -> PageData:
             "largest": largest,
             "size": format_mb,
             "time": format_duration,
+            "exact_time": exact_duration,
         },
     )

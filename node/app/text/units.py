@@ -52,6 +52,14 @@ def format_duration(time_ms: int) -> str:
     return f"{time_ms / _TIMES_MS[unit]:.3g} {unit}"
 
 
+def exact_duration(time_ms: int) -> str:
+    """A duration that `duration_ms` reads back unchanged, for a form's field."""
+    for unit in ("d", "h", "min"):
+        if time_ms % _TIMES_MS[unit] == 0:
+            return f"{time_ms // _TIMES_MS[unit]} {unit}"
+    return f"{time_ms / 1_000} s"
+
+
 def format_mb(size: int) -> str:
     """Format a size in the largest unit that fits it."""
     unit = next((unit for unit in ("TB", "GB") if size >= _SIZES_MB[unit]), "MB")

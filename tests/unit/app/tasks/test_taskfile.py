@@ -7,7 +7,7 @@ from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.generators import generator_warnings
 from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file, shared_files
-from node.app.text.units import AmountError, duration_ms, format_duration, format_mb, size_mb
+from node.app.text.units import AmountError, duration_ms, exact_duration, format_duration, format_mb, size_mb
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.spec.models import Program
@@ -103,6 +103,7 @@ def test_times_and_sizes():
     assert [duration_ms(text) for text in ("90 s", "30min", "1.5 h")] == [90_000, 1_800_000, 5_400_000]
     assert [size_mb(text) for text in ("500 MB", "16GB", "2 TB")] == [500, 16_000, 2_000_000]
     assert (format_duration(5_400_000), format_mb(16_000)) == ("1.5 h", "16 GB")
+    assert [duration_ms(exact_duration(time_ms)) for time_ms in (90_000_000, 1_500)] == [90_000_000, 1_500]
     for text in ("", "5", "5 weeks", "-5 h", "GB"):
         with pytest.raises(AmountError):
             duration_ms(text)
