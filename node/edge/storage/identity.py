@@ -19,6 +19,7 @@ from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import Ed25519Signer, verify
 from node.base.documents import read_object
 from node.base.extras import optional_imports
+from node.base.messages import Message
 from node.base.ports import Signer
 from node.base.types import TLS_DOMAIN, Card, CardBody, OrgId, PublicKey, Signature, card_signing_bytes, is_org_id
 from node.edge.storage.errors import FileDamaged, NotGenuine
@@ -237,7 +238,9 @@ def read_card(path: Path) -> Card:
     content = from_json(path, _CARD_FORMAT, _CARD_FILE_BYTES_MAX)
     card = decode_part(path, content, "card", Card)
     if content != readable_card(card):
-        raise NotGenuine(f"the readable part of {path} is not what was signed: ask for the card again")
+        raise NotGenuine(
+            Message.of("the readable part of {path} is not what was signed: ask for the card again", path=path)
+        )
     check_card(card)
     return card
 
@@ -277,7 +280,9 @@ def from_json(path: Path, own_format: str, bytes_max: int) -> dict[str, Any]:
     try:
         content = read_object(raw)
     except ValueError as error:
-        raise FileDamaged(f"{path} is not a valid JSON object with unique keys: ask for the file again") from error
+        raise FileDamaged(
+            Message.of("{path} is not a valid JSON object with unique keys: ask for the file again", path=path)
+        ) from error
     check_tag(path, str(content.get("format")).encode(errors="replace"), own_format.encode())
     return content
 
@@ -286,8 +291,12 @@ def decode_part[T](path: Path, content: dict[str, Any], name: str, kind: type[T]
     """Remove the base64 field `name` from `content` and decode it. Raises `FileDamaged`."""
     text = content.pop(name, None)
     if not isinstance(text, str):
-        raise FileDamaged(f"{path} has no {name!r} field: check that it is the right file")
+        raise FileDamaged(
+            Message.of("{path} has no {name!r} field: check that it is the right file", path=path, name=name)
+        )
     try:
         return decode(kind, base64.b64decode(text, validate=True))
     except (binascii.Error, DecodeError, ValueError) as error:
-        raise FileDamaged(f"the {name!r} field of {path} is damaged: ask for the file again") from error
+        raise FileDamaged(
+            Message.of("the {name!r} field of {path} is damaged: ask for the file again", name=name, path=path)
+        ) from error
