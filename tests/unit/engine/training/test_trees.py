@@ -297,7 +297,7 @@ async def test_a_second_stop_ends_a_job_that_waits_for_a_member(tmp_path):
         await world.members["m1"].stop()
         world.take("m0", "stop", encode(Stop(world.id)))
         await asyncio.sleep(10)
-        assert "To end it now without a model" in world.members["m0"].engine.status()["notes"][0]
+        assert "To end it without a model" in world.members["m0"].engine.status()["notes"][0]
 
         world.take("m0", "stop", encode(Stop(world.id)))
 
