@@ -17,7 +17,7 @@
   const main = document.getElementById("main");
   const texts = document.getElementById("texts").dataset;
   const { place, user } = document.body.dataset;
-  const isResult = place.startsWith("/do/");
+  const isResult = location.pathname.startsWith(`${ROOT.pathname}do/`);
   const signOuts = new BroadcastChannel(STORE);
 
   const randomId = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
