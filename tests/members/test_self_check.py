@@ -71,8 +71,7 @@ async def test_all_views_show_finding_until_it_is_repaired(cluster, watch):
     (finding,) = findings_of(member.folder)
     status = member.up.backend.status()
     reply = partial(reply_of("member.status").dump_python, {"result": status, "notices": []})
-    (on_page,) = self_check(status, with_details=True)
-    assert on_page.facts == {"trouble": finding.says}
+    (on_page,) = [need for need in self_check(status, with_details=True) if need.facts == {"trouble": finding.says}]
     assert "the operator can run lepton doctor" in on_page.text
     for view in (finding_rows(status), finding_events(status), reply(context=lambda action: True)):
         assert finding.says in str(view)

@@ -25,7 +25,8 @@ async def proposed(member, **changes):
 
 
 def choices(page):
-    return re.findall(r'<option value="([^"]*)"', page)
+    (options,) = re.findall(r'<select name="data".*?</select>', page, re.DOTALL)
+    return re.findall(r'<option value="([^"]*)"', options)
 
 
 async def test_the_page_lists_the_aggregation_and_the_deadline():

@@ -31,8 +31,8 @@ def free_address():
 
 
 def urls_in(text):
-    # A form's `_back` field is a path within the dashboard, not a URL.
-    return [(name, html.unescape(url)) for name, url in ATTRIBUTE.findall(text) if name != "value"]
+    # A form's `_back` field and a page's place are paths within the dashboard, not URLs.
+    return [(name, html.unescape(url)) for name, url in ATTRIBUTE.findall(text) if name not in ("value", "data-place")]
 
 
 @pytest.mark.parametrize("forwarded", [PREFIX, ""], ids=["kept", "stripped"])
