@@ -12,7 +12,7 @@ from node.ledger.contracts import studies, training
 from tests.cluster.test_statistics import ANALYST, JOB, ROWS, Network
 from tests.tools.trial_rows import write_trial
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(600)]
 
 OWNERS = ("east", "north")
 STUDY = """

@@ -20,7 +20,7 @@ from node.cli.main import lepton as application
 from node.edge.storage.files import PRIVATE_MODE, write_atomically
 from tests.tools.trial_rows import HEADER, trial_rows, write_trial
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.tier("release"), pytest.mark.timeout(600)]
 
 ANALYST = "lab"
 ROWS = {"east": trial_rows(1), "north": trial_rows(2), "west": trial_rows(3)}
@@ -110,7 +110,6 @@ def assert_same_fit(fit, expected):
     assert {term["name"]: (term["estimate"], term["std_error"]) for term in fit["terms"]} == estimates(expected)
 
 
-@pytest.mark.tier("release")
 def test_descriptive_queries_equal_those_of_the_pooled_rows(net):
     ages = np.array([row[0] for rows in ROWS.values() for row in rows])
 
@@ -125,7 +124,6 @@ def test_descriptive_queries_equal_those_of_the_pooled_rows(net):
     assert "<svg" in (net.root / "age.svg").read_text()
 
 
-@pytest.mark.tier("release")
 def test_survival_queries_equal_those_of_the_pooled_rows(net):
     km = net.stats("km", "--time", "days", "--event", "died", "--by", "arm")
     cox = net.stats("cox", "Surv(days, died) ~ age + arm")
@@ -165,7 +163,6 @@ def test_a_regression_survives_a_killed_daemon_and_its_saved_page_verifies(net, 
     net.run("east", "verify", net.root / "fit.html", "--genesis", net.root / "genesis.json")
 
 
-@pytest.mark.tier("release")
 def test_a_query_runs_during_training_and_then_validates_the_model(net, tools):
     (net.root / "job.json").write_text(json.dumps(JOB))
     job = net.publish("east", "job", "propose", net.root / "job.json")
@@ -185,7 +182,6 @@ def test_a_query_runs_during_training_and_then_validates_the_model(net, tools):
     assert validation["auc"] > 0.5
 
 
-@pytest.mark.tier("release")
 def test_a_study_of_two_sites(net):
     rows = {"east": trial_rows(4), "north": trial_rows(5)}
     pooled = write_trial(net.root / "two.csv", rows["east"] + rows["north"])

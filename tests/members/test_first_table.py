@@ -7,11 +7,14 @@ import shlex
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import numpy as np
+import pytest
 from typer.testing import CliRunner
 
 from node.cli.main import lepton
 from node.testing.cluster import Cluster
 from tests.tools.trial_rows import write_trial
+
+pytestmark = pytest.mark.tier("release")
 
 WAIT_S = 120
 PATIENTS = {"m1": 413, "m2": 164, "m3": 22, "m4": 3}

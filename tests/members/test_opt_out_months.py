@@ -18,6 +18,8 @@ from tests.members.test_linked_data import _inline_workers, match, target_of  # 
 from tests.members.test_opt_out import DESCRIPTION, owner
 from tests.tools.sharing import held_vault
 
+pytestmark = pytest.mark.tier("release")
+
 
 class Months:
     """One member, whose data sets get a version for each month."""

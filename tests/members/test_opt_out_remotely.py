@@ -18,6 +18,8 @@ from tests.tools.remote_user import token_of
 from tests.tools.sharing import add_rows, held_vault, say
 from tests.tools.small_client import Laptop
 
+pytestmark = pytest.mark.tier("release")
+
 
 async def test_only_an_admin_excludes_erases_and_resumes(tmp_path, monkeypatch):
     async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, login, _):

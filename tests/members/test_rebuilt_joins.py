@@ -20,6 +20,8 @@ from tests.members.test_opt_out import owner
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, held_vault, say
 from tests.unit.api.test_thresholds import train
 
+pytestmark = pytest.mark.tier("release")
+
 EXPORT = "record_id,redcap_repeat_instrument,redcap_repeat_instance,mrn,card,day,sbp\n" + "".join(
     f"{at},,,m{at},k{at},,\n{at},bp,1,,,1,1{at}0\n{at},bp,2,,,2,1{at}5\n" for at in (1, 2, 3)
 )
@@ -82,7 +84,6 @@ async def test_each_joined_version_obeys_the_grant_of_its_own_source(tmp_path):
         await member.data.extract("further", tmp_path / "without")
 
 
-@pytest.mark.tier("release")
 async def test_fetch_and_failed_rebuild_say_what_is_missing(tmp_path):
     notes = []
     async with Cluster(2, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:

@@ -9,6 +9,8 @@ from tests.members.test_opt_out_elsewhere import share_held_keys
 from tests.tools.linkage_members import BANK, INSURER, RELAY, id_of, linkers
 from tests.tools.sharing import add_rows
 
+pytestmark = pytest.mark.tier("release")
+
 
 def applicants(persons):
     """The bank writes the ids of odd persons differently from the insurer."""

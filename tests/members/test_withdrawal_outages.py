@@ -33,6 +33,8 @@ from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members, tree_recipe
 from tests.tools.unmasked import ACCEPT_UNMASKED
 
+pytestmark = pytest.mark.tier("release")
+
 M1, M2, M3 = OrgId("m1"), OrgId("m2"), OrgId("m3")
 DATA = "m2/rows"
 ROWS = "age,score\n" + "".join(f"{20 + row},{row % 7}\n" for row in range(50))

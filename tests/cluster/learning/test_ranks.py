@@ -12,7 +12,8 @@ from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import start_of
 from node.learning.worker.learner import ProcessLearner
 from tests.tools.coded_rows import LOGISTIC, coded_rows
-from tests.tools.variants import in_release
+
+pytestmark = pytest.mark.tier("release")
 
 JOB, ORG = Digest(bytes(32)), OrgId("a")
 TRAINING = {"epochs": 2, "batch_rows": 13, "optimiser": "sgd", "learning_rate": 0.1, "momentum": 0.5}
@@ -184,7 +185,6 @@ def data(tmp_path):
     return tmp_path / "rows.csv"
 
 
-@pytest.mark.tier("release")
 async def test_all_ranks_read_the_table_with_the_approved_hints(pair, tmp_path):
     async def read_as_of(_job):
         return ["missing=weight=999"]
@@ -204,7 +204,7 @@ async def test_all_ranks_read_the_table_with_the_approved_hints(pair, tmp_path):
 
 
 @pytest.mark.usefixtures("forked_programs")
-@pytest.mark.parametrize("with_failures", [False, in_release(True)])
+@pytest.mark.parametrize("with_failures", [False, True])
 async def test_two_ranks_match_one_process_even_if_one_fails(pair, data, with_failures):
     # One test, because starting the processes takes much longer than training. Batches of three leave a single example.
     model = {"kind": "program", "source": PROGRAM, "config": {"tables": ["words.weight"]}}
@@ -251,7 +251,6 @@ async def test_two_ranks_match_one_process_even_if_one_fails(pair, data, with_fa
     assert "Training on 2 workers failed, so one process trains the rest of the job: a rank exited" in pair.log
 
 
-@pytest.mark.tier("release")
 @pytest.mark.parametrize(
     ("signal", "grace_s", "timeout_s", "expected"),
     [
@@ -277,7 +276,6 @@ async def test_one_process_trains_if_a_collective_never_returns(data, signal, gr
         await pair.two.close_all()
 
 
-@pytest.mark.tier("release")
 async def test_the_ranks_stop_together_at_the_time_limit(pair, data):
     # Any step takes longer than this limit, so `steps_min` decides. An epoch has eight steps.
     plan, _ = await pair.prepare(TABLE | {"time_limit": {"seconds": 1e-9, "steps_min": 11}}, data)

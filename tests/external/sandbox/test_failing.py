@@ -4,6 +4,8 @@ import asyncio
 import json
 import random
 
+import pytest
+
 from node.app.authoring.files.job_proposal import JobProposal
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
@@ -13,6 +15,8 @@ from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
 from tests.tools.unmasked import approve_unmasked
+
+pytestmark = pytest.mark.tier("release")
 
 FAILING = """
 def loss(model, batch):
