@@ -255,7 +255,7 @@ async def test_each_page_of_an_approval_can_be_reloaded_and_the_second_approver_
         review, second = await approve(ben, "approvals.confirm", {"approval": waiting, "_back": "/approvals"})
 
         assert "<h1>Waiting for a second approver</h1>" in first
-        assert "age=777" in review
+        assert "In column age, 777 means that the value is missing" in review
         assert re.search(f'<h1>Approved Predict ill</h1>.*href="/jobs/{job}".*this job trains on', second, re.S)
         assert (await eve.open("/do/approvals.confirm?call=yes"))[0] == 404
         assert (await eve.open("/do/approvals.confirm", {"approval": waiting, "_key": "own"}))[0] == 403

@@ -207,8 +207,8 @@ async def test_a_paused_round_and_a_false_sum_are_announced(open_link, tmp_path,
         monkeypatch.setattr(m1.up.backend, "jobs", lambda id_: [one | incidents for one in jobs(id_)])
 
         for name, kind, paused, false_sum in (
-            ("english", {}, "Participants still needed: 1. Missing: m3.", "m2 signed a false sum in training round 4"),
-            ("chinese", {"locale": "zh-CN", **PHONE}, "本轮已暂停", "m2"),
+            ("english", {}, "it needs 1 more participant. Missing: m3.", "m2 signed a false sum in training round 4"),
+            ("chinese", {"locale": "zh-CN", **PHONE}, "还需要", "m2"),
         ):
             visitor = await open_link(name, login.link(), **kind)
             await visitor.page.goto(f"{visitor.address}/jobs/{proposed.id}")
