@@ -47,7 +47,7 @@ async def test_a_study_is_approved_and_its_results_are_read(open_link, tmp_path)
             await net.calls(org).approve_query(histogram)
         # The result arrives as a live update.
         await page.get_by_role("img", name="Histogram of age").wait_for()
-        assert await page.locator("dt:text('Rows excluded') + dd").text_content() == "1"
+        assert await page.locator("dt:text('Rows excluded') + dd").text_content() == "fewer than 5"
 
         table = await net.run(Table1(variables=("age", "sex"), by="disease"))
         fit = await net.run(glm_query("disease ~ age * sex", net.plans[study][0], family="binomial"))
