@@ -65,6 +65,8 @@ class Visitor:
         if name in self._looked_at:
             return
         self._looked_at.add(name)
+        # A click returns once its navigation has begun, when the browser may have parsed only part of the page.
+        await self.page.wait_for_load_state()
         await self.shoot(name)
         found = await self.page.evaluate("axe.run()")
         faults = [fault for fault in found["violations"] if fault["impact"] in SEVERE]
