@@ -352,6 +352,7 @@ def _decoded(motion: Motion) -> membership.Motion:
 
 def _cards_to_admit(motions: Sequence[Motion]) -> list[Card]:
     """Those in the open motions."""
+    # Only admissions are decoded, because `Support` cannot hold an upgrade.
     decoded = (_decoded(motion) for motion in motions if motion["kind"] == "admit" and not motion["run_out"])
     return [motion.card for motion in decoded if isinstance(motion, membership.Admit)]
 

@@ -170,7 +170,7 @@ def applicants(context: typer.Context, json: Json = False) -> None:
     """List the organisations that have applied to this member, and wait for admission.
 
     Verify an applicant's code over another channel, such as a phone call, then run `lepton network admit NAME`. With
-    --json, the list also has those that were admitted.
+    --json, the list also has those that were admitted and have not left.
 
     Example: lepton network applicants
     """

@@ -1,1 +1,1 @@
-"""The newcomer's side of joining: the wait for admission, the download up to a checkpoint, and the roster's code."""
+"""Joining: the wait for admission, the download up to a checkpoint, the roster's code, and old join requests."""

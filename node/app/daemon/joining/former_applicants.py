@@ -1,4 +1,4 @@
-"""Deletes an organisation's join request once it has left again, so that it doesn't seem to apply for ever."""
+"""Deletes the join request of an organisation that was admitted and has left, which would otherwise look pending."""
 
 import asyncio
 
