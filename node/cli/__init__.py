@@ -16,7 +16,7 @@ import os
 import signal
 import sys
 
-from node.base.collector import permanent_imports
+from node.base.collector import collect_rarely, permanent_imports
 
 __all__ = ["main"]
 
@@ -31,6 +31,7 @@ def main() -> None:
     is_default = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if is_default:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+    collect_rarely()
     with permanent_imports():
         from node.base.extras import InstalledTwice, require_one_installation
 

@@ -23,17 +23,9 @@ from node.base.crypto import Ed25519Signer
 from node.base.ports import TransactionRecord
 from node.base.types import Card, CardBody, Height, OrgId, PublicKey
 from node.edge.rpc import OperatorServer
-from node.edge.storage import (
-    PRIVATE_MODE,
-    KeyName,
-    MemberKeys,
-    held_key,
-    make_private_folder,
-    write_atomically,
-    write_card,
-)
+from node.edge.storage import KeyName, MemberKeys, held_key, make_private_folder, write_card
 from node.edge.storage.identity import make_tls_secret, sign_card
-from node.edge.storage.keys import write_key
+from node.edge.storage.keys import write_key, write_random_passphrase
 from node.edge.transport import free_port
 from node.testing.settings_file import update_settings
 
@@ -144,9 +136,8 @@ class ClusterMember:
     def write_keys(self) -> None:
         """Write the keys, their passphrase and the card, for the calls that need them, such as to open the vault."""
         root = self.folder.root
-        passphrase = secrets.token_hex(16)
         make_private_folder(root)
-        write_atomically(root / PASSPHRASE_FILE, passphrase.encode(), mode=PRIVATE_MODE)
+        passphrase = write_random_passphrase(root / PASSPHRASE_FILE)
         write_key(root, KeyName.ORGANISATION, self._organisation_seed, passphrase)
         for key in self.keys.held:
             write_key(root, key.name, key.secret, passphrase, key.generation)

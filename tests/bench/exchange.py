@@ -24,10 +24,11 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.allocator import tune_allocator
-from node.app.daemon.main import COLLECT_AFTER, SWITCH_INTERVAL_S
+from node.app.daemon.main import SWITCH_INTERVAL_S
 from node.app.folder.settings import Folder
 from node.base.buffers.storage import in_memory
 from node.base.codec import decode, encode
+from node.base.collector import COLLECT_AFTER
 from node.base.ml.ports import PreparedModel, Trained
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.core.permits import EgressPolicy

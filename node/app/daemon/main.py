@@ -43,9 +43,6 @@ log = structlog.get_logger()
 
 SWITCH_INTERVAL_S = 0.001
 """How long a thread may hold the GIL. Short, so that hashing in a worker thread doesn't delay votes."""
-COLLECT_AFTER = (20_000, 20, 20)
-"""Thresholds of the garbage collector. With Python's default of 700 it took more than half of a busy member's time, and
-found little, because nearly all objects are freed by reference counting."""
 
 
 MakeService = Callable[[Folder, Settings, OperatorBackend], Capability]
@@ -154,7 +151,6 @@ async def _run(
     # These objects live as long as the daemon, so the garbage collector can skip them.
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*COLLECT_AFTER)
     try:
         operator = OperatorServer(node.backend, folder.root)
         await operator.start()

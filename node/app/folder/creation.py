@@ -30,6 +30,7 @@ from node.edge.storage import (
     write_card,
     write_genesis_draft,
 )
+from node.edge.storage.keys import RandomPassphrase
 from node.ledger.genesis import verify_genesis
 
 PEERS_MAX = 1_024
@@ -49,12 +50,13 @@ def create_member(
     tls_days: int = TLS_DAYS,
     join_listen: str | None = None,
     outbound_only: bool = False,
+    generated: RandomPassphrase | None = None,
 ) -> Card:
     """Create a member's folder with settings, keys and card. Raises `SettingsError`, `FileError`, `OSError`.
 
     If the port in `listen` is 0, the system chooses one, which is then written to the settings. Without `addresses`,
     the card names `listen`, or nothing if `outbound_only`. An empty vote log is created, which records that these keys
-    have signed nothing yet.
+    have signed nothing yet. `generated` is the passphrase that the caller has just written to `passphrase_file`.
     """
     if not is_org_id(org):
         raise SettingsError(
@@ -70,7 +72,7 @@ def create_member(
         if join_listen.rpartition(":")[2] == listen.rpartition(":")[2]:
             raise SettingsError(f"the join address {join_listen} needs a different port than {listen}")
     published = () if outbound_only else tuple(addresses) or (listen,)
-    passphrase = read_passphrase(passphrase_file, prompt)
+    passphrase = generated or read_passphrase(passphrase_file, prompt)
     make_private_folder(root)
     try:
         until_ms = time.time_ns() // 1_000_000 + tls_days * DAY_MS

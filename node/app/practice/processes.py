@@ -5,7 +5,6 @@ Daemons listen on ephemeral loopback ports. They are signalled by process id onl
 
 import asyncio
 import os
-import secrets
 import signal
 import subprocess
 import sys
@@ -20,7 +19,8 @@ from node.base.extras import optional_imports
 from node.base.types import OrgId, Parameters
 from node.edge.rpc import OperatorClient, OperatorError
 from node.edge.rpc.shapes import Status
-from node.edge.storage import make_private_folder, write_atomically
+from node.edge.storage import make_private_folder
+from node.edge.storage.keys import write_random_passphrase
 
 with optional_imports("psutil"):
     import psutil
@@ -125,9 +125,17 @@ class ProcessCluster:
     def _create(self, org: OrgId, addresses: Sequence[str]) -> None:
         folder = self.folder(org)
         make_private_folder(folder)
-        passphrase = folder / "passphrase"
-        write_atomically(passphrase, secrets.token_hex(16).encode(), mode=0o600)
-        create_member(folder, org, listen="127.0.0.1:0", addresses=addresses, passphrase_file=passphrase, prompt=None)
+        file = folder / "passphrase"
+        generated = write_random_passphrase(file)
+        create_member(
+            folder,
+            org,
+            listen="127.0.0.1:0",
+            addresses=addresses,
+            passphrase_file=file,
+            prompt=None,
+            generated=generated,
+        )
 
     def launch(self, org: str, environment: Mapping[str, str] | None = None) -> int:
         """Start the member's daemon, and return its process id. Ctrl-C does not reach it; its log is in its folder."""

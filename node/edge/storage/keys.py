@@ -18,6 +18,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Self, final
 
 from node.base.extras import optional_imports
 from node.edge.storage.errors import FileDamaged, FileExposed, NoPassphrase, WrongPassphrase
@@ -39,6 +40,8 @@ _VERSION = 1
 _MEMORY_KIB = 64 << 10
 _PASSES = 3
 _LANES = 4
+_UNSTRETCHED = (8, 1, 1)
+"""The least memory, passes and lanes that Argon2 allows. Only for a `RandomPassphrase`."""
 _MEMORY_KIB_MAX = 1 << 20
 _PASSES_MAX = 16
 _LANES_MAX = 16
@@ -74,6 +77,20 @@ class TlsSecret:
     key_pem: bytes
     certificate: bytes
     """DER."""
+
+
+@final
+class RandomPassphrase(str):
+    """256 random bits, for a practice or test member. Stretching is skipped, because nobody can guess them anyway.
+
+    The type is the proof of randomness, so it cannot be made from a text. Whatever is read from a file or a prompt is a
+    plain `str`, and is stretched however it looks.
+    """
+
+    __slots__ = ()
+
+    def __new__(cls) -> Self:
+        return super().__new__(cls, secrets.token_hex(32))
 
 
 def key_path(directory: Path, name: KeyName, generation: int = 1) -> Path:
@@ -141,16 +158,8 @@ def _can_decrypt(directory: Path, name: KeyName, passphrase: str, generation: in
 
 def _encrypt_key(number: int, secret: bytes, passphrase: str) -> bytes:
     """The contents of a key file. Raises `NoPassphrase`."""
-    header = _HEADER.pack(
-        _MAGIC,
-        _VERSION,
-        number,
-        _MEMORY_KIB,
-        _PASSES,
-        _LANES,
-        secrets.token_bytes(16),
-        secrets.token_bytes(12),
-    )
+    cost = _UNSTRETCHED if isinstance(passphrase, RandomPassphrase) else (_MEMORY_KIB, _PASSES, _LANES)
+    header = _HEADER.pack(_MAGIC, _VERSION, number, *cost, secrets.token_bytes(16), secrets.token_bytes(12))
     key, nonce = _derive(header, passphrase)
     ciphertext = header + AESGCM(key).encrypt(nonce, secret, header)
     return ciphertext + hashlib.sha256(ciphertext).digest()
@@ -212,6 +221,13 @@ def read_encrypted_key(path: Path) -> bytes:
     if not is_intact or len(ciphertext) < _HEADER.size:
         raise FileDamaged(f"{path} is damaged: restore it from a backup")
     return ciphertext
+
+
+def write_random_passphrase(file: Path) -> RandomPassphrase:
+    """Generate a passphrase, and write it to a private file. Raises `OSError`."""
+    passphrase = RandomPassphrase()
+    write_atomically(file, passphrase.encode(), mode=PRIVATE_MODE)
+    return passphrase
 
 
 def read_passphrase(file: Path | None, prompt: Callable[[], str] | None) -> str:

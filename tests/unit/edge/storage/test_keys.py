@@ -7,6 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from node.app.folder.creation import create_member
+from node.app.practice.processes import ProcessCluster
 from node.base.crypto import Ed25519Signer
 from node.base.types import OrgId
 from node.edge.storage.errors import FileDamaged, FileExposed, FileMissing, NewerFormat, NoPassphrase, WrongPassphrase
@@ -15,12 +17,15 @@ from node.edge.storage.identity import create_keys
 from node.edge.storage.keyring import MemberKeys, load_member_keys, load_organisation_key
 from node.edge.storage.keys import (
     KeyName,
+    RandomPassphrase,
     change_passphrase,
     key_path,
     read_key,
     read_passphrase,
+    wrap_archive_key,
     write_key,
 )
+from node.testing.cluster_member import ClusterMember
 from tests.tools import cheap_keys
 
 PASSPHRASE = "a long enough one"
@@ -254,3 +259,44 @@ def test_keys_have_the_full_argon2_cost_and_several_threads_can_read_them_at_onc
     assert keys == [SECRET] * 4
     memory_kib, passes, lanes = struct.unpack_from(">III", key_path(tmp_path, KeyName.NODE).read_bytes(), 12)
     assert (memory_kib, passes, lanes) == (64 << 10, 3, 4)
+
+
+@pytest.fixture
+def stretched(monkeypatch):
+    """Parameters for people's passphrases that are quick, and yet differ from the smallest."""
+    monkeypatch.setattr("node.edge.storage.keys._MEMORY_KIB", 64)
+    return (64, 1, 1)
+
+
+def costs(folder):
+    return {struct.unpack_from(">III", key_path(folder, name).read_bytes(), 12) for name in KeyName}
+
+
+def test_practice_and_test_members_have_unstretched_keys_under_256_random_bits(tmp_path, stretched):
+    ProcessCluster(tmp_path, []).create("practice")
+    ClusterMember(OrgId("test"), tmp_path / "test").write_keys()
+
+    passphrases = {org: read_passphrase(tmp_path / org / "passphrase", None) for org in ("practice", "test")}
+
+    assert len(set(passphrases.values())) == 2
+    for org, passphrase in passphrases.items():
+        assert len(bytes.fromhex(passphrase)) == 32
+        assert costs(tmp_path / org) == {(8, 1, 1)}
+        assert len(load_member_keys(tmp_path / org, passphrase)) == 3
+
+
+def test_a_passphrase_from_a_file_is_stretched_even_if_it_was_once_generated(tmp_path, stretched):
+    ProcessCluster(tmp_path, []).create("practice")
+    file = tmp_path / "practice" / "passphrase"
+    copied = read_passphrase(file, None)
+
+    create_member(tmp_path / "real", "real", listen="127.0.0.1:1", addresses=(), passphrase_file=file, prompt=None)
+    change_passphrase(tmp_path / "practice", copied, "0" * 64)
+
+    assert costs(tmp_path / "real") == costs(tmp_path / "practice") == {stretched}
+    assert struct.unpack_from(">III", wrap_archive_key(SECRET, copied), 12) == stretched
+
+
+def test_a_random_passphrase_cannot_be_made_from_a_text():
+    with pytest.raises(TypeError):
+        RandomPassphrase("chosen by a person")
