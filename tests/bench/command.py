@@ -50,7 +50,10 @@ def _options(description: str) -> argparse.Namespace:
     parser.add_argument(
         "--table", default=TABLE, help=f"the rows of the jobs in `trees`, as for `drafts` (default: {TABLE})"
     )
+    parser.add_argument("--seed", type=int, default=0, help="of the data for whole jobs and commands (default: 0)")
     options = parser.parse_args()
+    if options.seed < 0:
+        parser.error(f"--seed must be at least 0, not {options.seed}")
     for name in ("runs", "count"):
         if (number := getattr(options, name)) is not None and number < 1:
             parser.error(f"--{name} must be at least 1, not {number}")
@@ -65,7 +68,7 @@ async def _run(options: argparse.Namespace, measure: Measure) -> int:
     path = options.json or results_file("-".join(options.parts[:3]) or "all")
     unfinished = list(dict.fromkeys(part for name in options.parts or [None] for part in chosen_parts(name)))
     medians: dict[str, list[Metric]] = {}
-    report: dict[str, Any] = {"runs": {}, "seconds": {}, "skipped": {}, "unfinished": unfinished}
+    report: dict[str, Any] = {"seed": options.seed, "runs": {}, "seconds": {}, "skipped": {}, "unfinished": unfinished}
     if set(unfinished) & set(chosen_parts("wan")) and (tcp := chosen_tcp()) is not None:
         report["wan_tcp"] = asdict(tcp)
         console.print(f"wan uses {tcp.congestion_control}, with tcp_slow_start_after_idle={tcp.slow_start_after_idle}")
@@ -104,7 +107,8 @@ async def _measure(name: str, run: int, options: argparse.Namespace) -> list[Met
     since = time.monotonic()
     try:
         async with asyncio.timeout(None if options.count else PARTS[name].seconds_max):
-            metrics = await measure_isolated(name, Place(root, options.count or PARTS[name].count, options.table))
+            place = Place(root, options.count or PARTS[name].count, options.table, options.seed)
+            metrics = await measure_isolated(name, place)
     except asyncio.CancelledError:
         shutil.rmtree(root)
         raise

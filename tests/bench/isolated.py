@@ -1,6 +1,6 @@
 """Runs a part in a process of its own, so that it can be stopped at any point and leaves nothing behind.
 
-That process is `python -m tests.bench.isolated PART FOLDER COUNT TABLE`. It writes its metrics to a file.
+That process is `python -m tests.bench.isolated PART FOLDER COUNT TABLE SEED`. It writes its metrics to a file.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ async def measure_isolated(name: str, place: Place) -> list[Metric]:
         # Daemons have their own sessions. This keeps them among the descendants when the part's process is gone.
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
     earlier_namespaces = namespaces.existing()
-    command = (sys.executable, "-m", MODULE, name, str(place.root), str(place.count), place.table)
+    command = (sys.executable, "-m", MODULE, name, str(place.root), str(place.count), place.table, str(place.seed))
     # It inherits the working directory, to which `place.table` may be relative.
     process = await asyncio.create_subprocess_exec(
         *command, env=environment_for(ROOT), stdin=asyncio.subprocess.DEVNULL, start_new_session=True
@@ -85,8 +85,9 @@ async def _measure(name: str, place: Place) -> int:
 
 
 if __name__ == "__main__":
-    part, folder, count, table = sys.argv[1:]
+    part, folder, count, table, seed = sys.argv[1:]
+    place = Place(Path(folder), int(count), table, int(seed))
     try:
-        sys.exit(uvloop.run(until_signalled(_measure(part, Place(Path(folder), int(count), table)), part)))
+        sys.exit(uvloop.run(until_signalled(_measure(part, place), part)))
     except EXPLAINED as error:
         sys.exit(f"{part}: {error}")

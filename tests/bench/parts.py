@@ -73,6 +73,8 @@ class Place:
     """How many rounds, trees, tasks or the like the part runs."""
     table: str
     """The rows of the tree jobs: a built-in scenario, or FOLDER:LABEL."""
+    seed: int
+    """Of the generated data, in the parts on whole jobs and commands."""
 
 
 @dataclass(frozen=True, slots=True)

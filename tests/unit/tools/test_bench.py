@@ -264,7 +264,7 @@ def test_growth_shows_memory_that_piles_up_and_is_collected_before_the_end():
 
 def test_without_bubblewrap_a_part_that_needs_it_is_skipped_with_the_reason(monkeypatch, tmp_path, capsys):
     monkeypatch.setenv("PATH", str(tmp_path))
-    options = Namespace(parts=["training-mlp"], json=tmp_path / "figures.json", count=1)
+    options = Namespace(parts=["training-mlp"], json=tmp_path / "figures.json", count=1, seed=0)
 
     assert asyncio.run(_run(options, _measure)) == 0
 
@@ -279,7 +279,7 @@ async def test_finished_runs_are_saved_when_a_later_one_fails(tmp_path):
             raise ClusterError("no group")
         return [Metric("x", float(run))]
 
-    options = Namespace(parts=["peers"], json=tmp_path / "figures.json", runs=3)
+    options = Namespace(parts=["peers"], json=tmp_path / "figures.json", runs=3, seed=0)
 
     with pytest.raises(ClusterError, match="no group"):
         await _run(options, measure)
