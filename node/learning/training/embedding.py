@@ -1,11 +1,17 @@
 """The encodings of numeric features in bins, as the first step of an MLP or a linear model."""
 
+from typing import Final
+
 import torch
 from torch import nn
 
 from node.learning.data.binning import bins_of, edges_of
 from node.learning.spec.models import Logistic
 from node.learning.spec.preprocessing import Preprocessing
+
+LOOKUP_ROWS_MIN: Final = 256
+LOOKUP_BINS_MIN: Final = 48
+"""With fewer rows or bins, or on a GPU, multiplying all bins is faster than `PiecewiseLinear.look_up`."""
 
 
 def embedding_of(preprocessing: Preprocessing) -> nn.Module | None:
@@ -27,6 +33,8 @@ class PiecewiseLinear(nn.Module):
     indices: torch.Tensor
     offsets: torch.Tensor
     lows: torch.Tensor
+    at_edges: torch.Tensor
+    """The bins of a value on each edge, of shape (edges, bins)."""
 
     def __init__(self, preprocessing: Preprocessing) -> None:
         super().__init__()
@@ -36,12 +44,43 @@ class PiecewiseLinear(nn.Module):
         self.register_buffer("indices", indices, persistent=False)
         self.register_buffer("offsets", torch.from_numpy(bins.offsets), persistent=False)
         self.register_buffer("lows", torch.from_numpy(bins.lows), persistent=False)
+        edges = torch.from_numpy(edges_of(preprocessing.recipe))
+        self.register_buffer("at_edges", self._encode(edges), persistent=False)
 
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
         """Map (rows, width) to (rows, width + numeric features * bins)."""
-        positions = inputs.index_select(1, self.indices).unsqueeze(2) * self._scale
-        encoded = (positions - self.offsets).clamp_(self.lows, self.lows + 1)
-        return torch.cat([inputs, encoded.flatten(1)], 1)
+        return torch.cat([inputs, self._encode(self._positions(inputs)).flatten(1)], 1)
+
+    def prefers_lookup(self, inputs: torch.Tensor) -> bool:
+        """Whether `look_up` is the faster way to apply a layer to this batch."""
+        is_large = len(inputs) >= LOOKUP_ROWS_MIN and len(self.lows) >= LOOKUP_BINS_MIN
+        return is_large and inputs.is_cpu and len(self.indices) > 0
+
+    def look_up(self, layer: nn.Module, inputs: torch.Tensor) -> torch.Tensor:
+        """Return `layer(self(inputs))` for a linear layer, without encoding the rows.
+
+        The encoding is linear between two edges and constant beyond the outermost, so its product with the weights is
+        too. This tabulates that product at the edges, and interpolates between the two that enclose each value.
+        """
+        features, bins = len(self.indices), len(self.lows)
+        plain, binned = layer.get_parameter("weight").T.split([inputs.shape[1], features * bins])  # type: ignore[no-untyped-call]
+        reach = bins // 2
+        positions = self._positions(inputs).clamp(-reach, reach)
+        below = positions.floor().long().clamp(-reach, reach - 1)
+        # Most batches stay far from the outermost edges.
+        first, last = int(below.min()), int(below.max()) + 1
+        at_edges = self.at_edges[reach + first : reach + last + 1]
+        table = torch.bmm(at_edges.expand(features, -1, -1), binned.unflatten(0, (features, bins)))
+        others = torch.addmm(layer.get_parameter("bias"), inputs, plain)
+        shares = _interpolation(below - first, positions - below, len(at_edges))
+        return others + torch.mm(shares, table.flatten(0, 1))
+
+    def _positions(self, inputs: torch.Tensor) -> torch.Tensor:
+        """The numeric features, in units of one bin."""
+        return inputs.index_select(1, self.indices) * self._scale
+
+    def _encode(self, positions: torch.Tensor) -> torch.Tensor:
+        return (positions.unsqueeze(-1) - self.offsets).clamp_(self.lows, self.lows + 1)
 
 
 class Triangular(nn.Module):
@@ -66,3 +105,17 @@ class Triangular(nn.Module):
         positions = inputs.index_select(1, self.indices).unsqueeze(2) * self._scale
         distances = (positions.clamp(-self._reach, self._reach) - self.edges).abs()
         return torch.cat([inputs, torch.relu(1 - distances).flatten(1)], 1)
+
+
+def _interpolation(below: torch.Tensor, fractions: torch.Tensor, edges: int) -> torch.Tensor:
+    """A sparse matrix of shape (rows, features * edges), which divides each value between edge `below` and the next."""
+    count, features = below.shape
+    columns = below + torch.arange(features) * edges
+    rows = torch.arange(count).unsqueeze(1).expand(count, 2 * features)
+    return torch.sparse_coo_tensor(
+        torch.stack([rows.flatten(), torch.stack([columns, columns + 1], 2).flatten()]),
+        torch.stack([1 - fractions, fractions], 2).flatten(),
+        (count, features * edges),
+        check_invariants=False,
+        is_coalesced=True,
+    )

@@ -13,6 +13,7 @@ import torch
 _BETA_1: Final = 0.9
 _BETA_2: Final = 0.999
 _EPSILON: Final = 1e-8
+_SQUARE_MIN: Final = 1e-37
 
 
 class Optimizer(Protocol):
@@ -70,5 +71,7 @@ class Adam:
             value.mul_(1 - self._rate * decay)
             mean.lerp_(value.grad, 1 - _BETA_1)
             square.mul_(_BETA_2).addcmul_(value.grad, value.grad, value=1 - _BETA_2)
-            value.addcdiv_(mean, square.sqrt().div_(correction).add_(_EPSILON), value=-size)
+            # MKL's square root is several times slower for zeros. Epsilon hides the difference.
+            root = square.clamp_min(_SQUARE_MIN).sqrt_()
+            value.addcdiv_(mean, root.div_(correction).add_(_EPSILON), value=-size)
             value.grad = None

@@ -1,6 +1,6 @@
 """Moves an MLP from the shared feature scaling to a member's own, so that fine-tuning can resolve finer detail."""
 
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 import torch
@@ -13,7 +13,8 @@ from node.learning.spec.models import Perceptron
 from node.learning.spec.preprocessing import Preprocessing, Standardization
 from node.learning.spec.statistics import SPREAD_MIN
 from node.learning.training.flat_vector import dump
-from node.learning.training.model import Network, load
+from node.learning.training.model import load
+from node.learning.training.network import Network
 
 NARROW_FRACTION: Final = 0.5
 """A column is rescaled if the member's standard deviation is below this fraction of the shared scale."""
@@ -40,15 +41,11 @@ def rescaled(preprocessing: Preprocessing, parameters: Buffer, rows: Rows) -> tu
         return preprocessing, parameters
     local = preprocessing.model_copy(update={"numeric": preprocessing.numeric | narrow})
     sample = rows.part(np.random.default_rng(0).permutation(rows.count)[:ROWS_MAX])
-    seen: list[torch.Tensor] = []
-
-    def record(_layer: Any, inputs: tuple[torch.Tensor, ...]) -> None:
-        seen.append(inputs[0].double())
-
-    with torch.no_grad(), layer.register_forward_pre_hook(record):
-        for scaling in (preprocessing, local):
-            network(torch.as_tensor(features_of(scaling, sample)))
-        old, new = seen
+    old, new = (torch.as_tensor(features_of(scaling, sample)) for scaling in (preprocessing, local))
+    if network.embedding is not None:
+        old, new = network.embedding(old), network.embedding(new)
+    old, new = old.double(), new.double()
+    with torch.no_grad():
         # Fit the change of the weights, so that those of inputs which these rows never activate stay as they are.
         design = torch.cat([new, torch.ones(len(new), 1)], 1)
         gram = design.T @ design + RIDGE * torch.eye(design.shape[1])

@@ -23,10 +23,10 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import prepare, read_preprocessing
 from node.learning.spec.statistics import Scaling, combine
-from node.learning.training.embedding import PiecewiseLinear
+from node.learning.training.embedding import LOOKUP_BINS_MIN, LOOKUP_ROWS_MIN, PiecewiseLinear
 from node.learning.training.initialization import initial_parameters
 from node.learning.training.local import train_rounds
-from node.learning.training.model import predictions
+from node.learning.training.model import load, predictions
 
 pytestmark = pytest.mark.tier("ci")
 
@@ -83,6 +83,39 @@ def test_no_bin_is_trained_on_fewer_than_five_rows(values):
     present = features[:, 0][features[:, 0] != 0]
     inside = [np.count_nonzero((low < present) & (present < low + 1)) for low in range(-3, 3)]
     assert all(count == 0 or count >= 5 for count in (*inside, sum(present > 3), sum(present < -3)))
+
+
+@pytest.mark.parametrize(("low", "high"), [(-5, 5), (-1, 2), (1, 2), (-2, -1), (0, 0), (4, 5)])
+def test_lookup_has_the_outputs_and_gradients_of_the_product_with_all_bins(low, high):
+    preprocessing = unscaled(NUMBER, DATE, NUMBER | {"name": "z"}, bins=48)
+    generator = torch.Generator().manual_seed(0)
+    network = load(preprocessing, torch.randn(preprocessing.length, generator=generator).numpy().tobytes()).double()
+    encode, layer = network.embedding, network.layers[0]
+    inputs = low + (high - low) * torch.rand(40, preprocessing.width, generator=generator, dtype=torch.float64)
+    # A bin is an eighth wide, so these are on edges.
+    inputs[:20] = (8 * inputs[:20]).round() / 8
+    signal = torch.randn(40, 8, generator=generator, dtype=torch.float64)
+
+    expected, actual = layer(encode(inputs)), encode.look_up(layer, inputs)
+
+    torch.testing.assert_close(actual, expected)
+    gradients = [torch.autograd.grad(outputs, (layer.weight, layer.bias), signal) for outputs in (actual, expected)]
+    torch.testing.assert_close(*gradients)
+    # Adam would turn rounding errors in a bin without rows into full steps.
+    assert torch.equal(gradients[0][0] == 0, gradients[1][0] == 0)
+
+
+def test_predictions_of_a_large_batch_equal_those_of_single_rows():
+    preprocessing = unscaled(NUMBER, bins=LOOKUP_BINS_MIN)
+    rng = np.random.default_rng(0)
+    parameters = rng.normal(0, 0.2, preprocessing.length).astype("<f4").tobytes()
+    features = rng.normal(0, 2, (LOOKUP_ROWS_MIN, preprocessing.width)).astype(np.float32)
+
+    together = predictions(preprocessing, parameters, features)
+
+    assert load(preprocessing, parameters).embedding.prefers_lookup(torch.from_numpy(features))
+    alone = [predictions(preprocessing, parameters, row[None]).item() for row in features[:20]]
+    assert together[:20] == pytest.approx(alone, abs=1e-5)
 
 
 def test_the_limit_sets_the_interval_that_the_bins_divide():
