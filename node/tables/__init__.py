@@ -11,7 +11,13 @@ from node.tables.drafting import DraftColumn, draft_columns
 from node.tables.errors import TableError
 from node.tables.layout import NA_VALUES, is_na
 from node.tables.matching import fold, literal, padded, with_categories
-from node.tables.missing_codes import SuspectedCode, describe_codes, find_missing_codes, is_customary_code
+from node.tables.missing_codes import (
+    SuspectedCode,
+    describe_codes,
+    find_missing_codes,
+    is_customary_code,
+    may_have_codes,
+)
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.persons import PersonColumn, find_person_column
 from node.tables.raw import Batch, BrokenRow
@@ -57,6 +63,7 @@ __all__ = [
     "is_customary_code",
     "is_na",
     "literal",
+    "may_have_codes",
     "open_rows",
     "open_writer",
     "padded",

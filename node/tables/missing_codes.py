@@ -41,6 +41,8 @@ _LONG_CODES: Final = np.array(
     ]
 )
 """The magnitudes of codes with at least two digits, such as 97, 888 and 999.9."""
+_ALL_CODES: Final = np.unique(np.concatenate([_LONG_CODES, -_LONG_CODES, range(-9, 1), (7, 8, 9)]).astype(np.float32))
+"""No rule suspects another value. These are rounded, because a file may store them as float32."""
 _SIXES: Final = tuple(nines / 9 * 6 for nines in _NINES)
 """These codes are rare, so they are suspected only far beyond the other values. A tax rate of 666 is real."""
 _NEVER_ZERO: Final = re.compile(
@@ -113,6 +115,8 @@ def find_codes_in_counts(
     column: str, distinct: Floats, counts: Counts, *, real: Collection[float] = (), labelled: Collection[float] = ()
 ) -> tuple[SuspectedCode, ...]:
     """Like `find_missing_codes`, given the distinct values in ascending order and the number of rows with each."""
+    if not labelled and not may_have_codes(distinct):
+        return ()
     histogram = _Histogram(_without_float32_error(distinct), counts)
     codes = list(labelled)
     # One code may hide another, such as -999 in a column that ends with 99.
@@ -123,6 +127,12 @@ def find_codes_in_counts(
         SuspectedCode(column, int(value) if value.is_integer() else value, rows)
         for value, rows in zip(suspected.values.tolist(), suspected.rows.tolist(), strict=True)
     )
+
+
+def may_have_codes(values: Floats) -> bool:
+    """False if none of these values could be suspected in any column. This is much faster than the rules."""
+    rounded = values.clip(2 * _ALL_CODES[0], 2 * _ALL_CODES[-1]).astype(np.float32)
+    return bool((_ALL_CODES.take(_ALL_CODES.searchsorted(rounded), mode="clip") == rounded).any())
 
 
 def find_codes_among_words(
@@ -189,7 +199,8 @@ def _remedies(argument: str, codes: Sequence[SuspectedCode], prefix: str) -> Mes
 def _without_float32_error(distinct: Floats) -> Floats:
     """float32 stores 999.9 as 999.9000244."""
     distinct = distinct.astype(np.float64)
-    for code in (*_FRACTIONAL_CODES, *np.negative(_FRACTIONAL_CODES)):
+    codes = np.concatenate([_FRACTIONAL_CODES, np.negative(_FRACTIONAL_CODES)])
+    for code in codes[np.isin(codes.astype(np.float32), distinct)].tolist():
         index = np.searchsorted(distinct, stored := float(np.float32(code)))
         nearby = distinct[max(0, index - 1) : index + 2]
         if stored in nearby and code not in nearby and not stored.is_integer():

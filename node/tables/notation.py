@@ -69,6 +69,8 @@ _LIST = "^[0-9]{1,2}(,[0-9]{1,2}){2,}$"
 """The answers to a multiple-choice question. In such a column, 1,2 is not a number."""
 _SAMPLE_CELLS = 100
 """Number of cells that is enough to classify a column as text."""
+_FEW_CELLS = 8
+"""For so few cells, Arrow takes far longer to compile a pattern than `re` takes to rule it out."""
 _UNPARSED_MAX = 20
 """Number of unparsable cells kept per column for diagnostics."""
 MISSING_MARKERS: Final = tuple(
@@ -224,9 +226,10 @@ class _Column:
         self._record_missing(cells, gaps, rows)
         remaining, rows = _drop_masked(cells, pc.or_(gaps, cells.is_null()), rows)
         self._zeros_matter = self._zeros_matter or _differ_in_zeros(remaining)
+        shapes = _possible_shapes(remaining)
         # Try the most frequent shapes first, since most cells of a column are alike. The pattern of ambiguous dates
         # comes last, because it also matches those that prove the order.
-        for shape in sorted(_SHAPES, key=lambda shape: (shape == "day or month first", -self.shapes[shape])):
+        for shape in sorted(shapes, key=lambda shape: (shape == "day or month first", -self.shapes[shape])):
             if not len(remaining):
                 return
             matches = pc.match_substring_regex(remaining, _SHAPES[shape])
@@ -237,6 +240,8 @@ class _Column:
                 if shape in _DATES:
                     self._record_times(remaining.filter(matches))
                 remaining, rows = _drop_masked(remaining, matches, rows)
+        if not len(remaining):
+            return
         for row, text in zip(
             rows[: _UNPARSED_MAX - len(self._unparsed)].tolist(), remaining[:_UNPARSED_MAX].to_pylist(), strict=False
         ):
@@ -424,6 +429,14 @@ def _only(choices: Sequence[tuple[Any, set[str]]]) -> Any:
     """Return the only choice with evidence, or None if neither or both have any."""
     proven = [choice for choice, proof in choices if proof]
     return proven[0] if len(proven) == 1 else None
+
+
+def _possible_shapes(cells: Any) -> list[str]:
+    """The shapes that some of these cells may have."""
+    if len(cells) > _FEW_CELLS:
+        return list(_SHAPES)
+    texts = cells.to_pylist()
+    return [shape for shape, pattern in _SHAPES.items() if any(re.search(pattern, text) for text in texts)]
 
 
 def _can_cast(cells: Any, type_: Any) -> bool:

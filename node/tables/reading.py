@@ -398,7 +398,7 @@ def _layout_notes(
 
 
 def _total_notes(table: RawTable, scan: _Scan, notations: Mapping[str, Notation]) -> list[str]:
-    if scan.tail is None:
+    if scan.tail is None or scan.count < 2:
         return []
     batches: Iterable[Batch]
     if scan.small is None:

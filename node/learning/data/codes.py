@@ -19,11 +19,11 @@ from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.preprocessing import Preprocessing, Standardization
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import NEUTRAL_SCALING
-from node.tables import SuspectedCode, describe_codes, find_missing_codes, parse_read_as
+from node.tables import SuspectedCode, describe_codes, find_missing_codes, may_have_codes, parse_read_as
 
 FEW_VALUES: Final = 100
 """A column with fewer values is also compared with the model's training distribution."""
-_REFERENCE_VALUES: Final = 1000
+_NORMAL_QUANTILES: Final = np.array(NormalDist().quantiles(1001))
 _SIGNIFICANT_DIGITS: Final = 12
 
 
@@ -70,7 +70,7 @@ def codes_for_model(preprocessing: Preprocessing, rows: Rows) -> list[SuspectedC
         real = read_as.real_in(name)
         labelled = rows.nonresponses.get(name, ())
         suspects = {code.value: code for code in find_missing_codes(name, values, real=real, labelled=labelled)}
-        if name in declared and np.count_nonzero(~np.isnan(values)) < FEW_VALUES:
+        if name in declared and np.count_nonzero(~np.isnan(values)) < FEW_VALUES and may_have_codes(values):
             scaling = preprocessing.label_scaling if name == recipe.label_name else preprocessing.numeric[name]
             reference = _reference_sample(declared[name], scaling)
             reference = reference if (values % 1 > 0).any() else np.rint(reference)
@@ -109,9 +109,8 @@ def _reference_sample(column: Numeric, scaling: Standardization) -> Floats:
     """Stand in for the training rows, of which a model keeps only the mean and the scale."""
     if (scaling.mean, scaling.scale) == NEUTRAL_SCALING:
         return np.empty(0)
-    quantiles = NormalDist(scaling.mean, scaling.scale).quantiles(_REFERENCE_VALUES + 1)
     with np.errstate(over="ignore"):
-        sample = untransformed(column, np.array(quantiles))
+        sample = untransformed(column, scaling.mean + _NORMAL_QUANTILES * scaling.scale)
     # A normal distribution's lower tail would explain the negative codes of a quantity such as an age.
     low, high = column.range or (0 if scaling.mean > scaling.scale else -VALUE_MAX, VALUE_MAX)
     return sample[(low <= sample) & (sample <= high)]

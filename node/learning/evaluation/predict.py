@@ -97,7 +97,8 @@ def predict(
     outputs = backend.predict(model, with_fallback(model, rows, predicted, note), note)
     if recipe.label is None:
         return list(outputs)
-    return [None if output is None else _for_user(recipe, output) for output in outputs]
+    classes = recipe.classes
+    return [None if output is None else _for_user(classes, output) for output in outputs]
 
 
 def notes_on_rows(file: Buffer, data: Path) -> list[str]:
@@ -169,10 +170,10 @@ def _class_weighting(recipe: Recipe) -> str | None:
     return "class_weights" if len(distinct) > 1 else None
 
 
-def _for_user(recipe: Recipe, output: Any) -> Any:
+def _for_user(classes: Sequence[str], output: Any) -> Any:
     # Only maps of probabilities, such as masks, stay arrays.
-    output = output.tolist() if output.ndim == bool(recipe.classes) else output
-    return dict(zip(recipe.classes, output, strict=True)) if recipe.classes else output
+    output = output.tolist() if output.ndim == bool(classes) else output
+    return dict(zip(classes, output, strict=True)) if classes else output
 
 
 def columns_of(outputs: Sequence[Any], file: Buffer, threshold: Threshold | None = None) -> dict[str, list[Any]]:
@@ -180,7 +181,10 @@ def columns_of(outputs: Sequence[Any], file: Buffer, threshold: Threshold | None
 
     Raises `LearnerError` if `threshold` cannot apply to the outputs.
     """
-    columns = _columns_of([output for output in outputs if output is not None], file, threshold)
+    present = [output for output in outputs if output is not None]
+    columns = _columns_of(present, file, threshold)
+    if len(present) == len(outputs):
+        return columns
     cells = {name: iter(column) for name, column in columns.items()}
     return {name: [None if output is None else next(cells[name]) for output in outputs] for name in columns}
 

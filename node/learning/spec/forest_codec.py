@@ -7,6 +7,7 @@ once.
 
 import struct
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Annotated, Any, Final
 
 import numpy as np
@@ -26,6 +27,8 @@ from node.learning.spec.recipe import COLUMNS_MAX, Recipe, canonical_json
 from node.learning.spec.trees import DEPTH_MAX
 
 FOREST_BYTES_MAX: Final = 256 << 20
+CACHED_BYTES_MAX: Final = 8 << 20
+"""The last two forests of up to this size stay decoded, because each prediction opens its model again."""
 TREES_MAX: Final = 2**18
 SET_MEMBERS_MAX: Final = 2**26
 """Limit on the categories that go right, over all splits. Each takes one bit when encoded, but 8 bytes in memory."""
@@ -97,7 +100,16 @@ def encode_tree(tree: Tree) -> bytes:
 def decode_forest(content: Buffer) -> Forest:
     """Decode an untrusted forest. Raises `LearnerError` unless it is valid and canonical."""
     _require(len(content) <= FOREST_BYTES_MAX, f"it has more than {FOREST_BYTES_MAX} bytes")
-    data = bytes(content)
+    decode = _decode_cached if len(content) <= CACHED_BYTES_MAX else _decode
+    return decode(bytes(content))
+
+
+@lru_cache(maxsize=2)
+def _decode_cached(data: bytes) -> Forest:
+    return _decode(data)
+
+
+def _decode(data: bytes) -> Forest:
     _require(len(data) >= _PREFIX.size and data.startswith(_MAGIC), "it does not start with the format's signature")
     _, version, header_bytes = _PREFIX.unpack_from(data)
     if version != _VERSION:

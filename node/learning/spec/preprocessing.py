@@ -247,8 +247,9 @@ def write_preprocessing(preprocessing: Preprocessing) -> bytes:
     return canonical_json(preprocessing.model_dump())
 
 
+@lru_cache(maxsize=4)
 def read_preprocessing(data: bytes) -> Preprocessing:
-    """Decode the preprocessing. Raises `LearnerError` if it is invalid or not canonical."""
+    """Decode the preprocessing, which callers share. Raises `LearnerError` if it is invalid or not canonical."""
     if len(data) > PREPROCESSING_BYTES_MAX:
         raise LearnerError(f"The preprocessing has {len(data)} bytes; at most {PREPROCESSING_BYTES_MAX} are allowed.")
     try:

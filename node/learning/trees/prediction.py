@@ -12,6 +12,8 @@ from numpy.typing import NDArray
 from node.learning.spec.forest import LEAF, Forest, Tree
 
 BLOCK_ROWS: Final = 1 << 16
+SINGLE_ROWS_MAX: Final = 4
+"""Up to this many rows follow their own paths, which skips most of the splits."""
 CACHED_TESTS_MAX: Final = 4096
 """Each takes one bit per row of a block."""
 
@@ -21,6 +23,8 @@ _Bits = NDArray[np.uint8]
 
 def margins(forest: Forest, features: NDArray[np.float32]) -> NDArray[np.float64]:
     """Return the raw outputs, of shape (rows, outputs). The trees are summed in order, in float64."""
+    if 0 < len(features) <= SINGLE_ROWS_MAX:
+        return np.array([_margins_of_row(forest, row) for row in features])
     total = np.tile(np.array(forest.base, np.float64)[:, None], len(features))
     for start in range(0, len(features), BLOCK_ROWS):
         block = _Block(features[start : start + BLOCK_ROWS])
@@ -28,6 +32,16 @@ def margins(forest: Forest, features: NDArray[np.float32]) -> NDArray[np.float64
             leaves, paths = block.paths(tree)
             total[index % len(total), start : start + BLOCK_ROWS] += tree.value[leaves].astype(np.float64).take(paths)
     return np.ascontiguousarray(total.T)
+
+
+def _margins_of_row(forest: Forest, row: NDArray[np.float32]) -> list[float]:
+    block, total = _Block(row[None]), list(forest.base)
+    for index, tree in enumerate(forest.trees):
+        node = 0
+        while (left := tree.left.item(node)) != LEAF:
+            node = left + bool(block.goes_right(tree, node).item())
+        total[index % len(total)] += tree.value.item(node)
+    return total
 
 
 def leaves_of(tree: Tree, features: NDArray[np.float32]) -> NDArray[np.int32]:
@@ -72,9 +86,7 @@ class _Block:
     def paths(self, tree: Tree) -> tuple[NDArray[np.int32], NDArray[np.unsignedinteger]]:
         """Return the leaf of each path, and each row's path, whose bit d says that it went right at depth d."""
         count = len(self._features)
-        feature, left, threshold, default_left = (
-            array.tolist() for array in (tree.feature, tree.left, tree.threshold, tree.default_left)
-        )
+        left = tree.left.tolist()
         depth = depth_of(tree)
         leaves, paths = np.zeros(1 << depth, np.int32), np.zeros(count, np.min_scalar_type((1 << depth) - 1))
         level: list[tuple[int, int, _Bits]] = [(0, 0, np.full((count + 7) // 8, 255, np.uint8))]
@@ -84,8 +96,7 @@ class _Block:
                 if left[node] == LEAF:
                     leaves[path] = node
                     continue
-                right = self._test(feature[node], tree.right_categories.get(node, threshold[node]))
-                right = rows & (right if default_left[node] else right | self._column(feature[node])[1])
+                right = rows & self.goes_right(tree, node)
                 went_right |= right
                 below += [(left[node], path, rows ^ right), (left[node] + 1, path | bit, right)]
             paths |= np.unpackbits(went_right, count=count) * paths.dtype.type(bit)
@@ -93,6 +104,12 @@ class _Block:
         for node, path, _ in level:
             leaves[path] = node
         return leaves, paths
+
+    def goes_right(self, tree: Tree, node: int) -> _Bits:
+        """The rows that a split would send to its right child."""
+        feature = tree.feature.item(node)
+        right = self._test(feature, tree.right_categories.get(node, tree.threshold.item(node)))
+        return right if tree.default_left.item(node) else right | self._column(feature)[1]
 
     def _test(self, feature: int, rule: float | tuple[int, ...]) -> _Bits:
         """The rows whose value is at least a threshold, or among some categories."""

@@ -17,6 +17,8 @@ def test_margins_of_a_model_file_equal_a_naive_traversal(task):
     matrix[:2, 0] = np.inf, -np.inf
 
     assert np.array_equal(margins(forest, matrix), naive_margins(original, matrix))
+    few = [margins(forest, rows) for rows in np.split(matrix, 30)]
+    assert np.array_equal(np.concatenate(few), naive_margins(original, matrix))
     assert leaves_of(forest.trees[0], matrix).tolist() == [naive_leaf(original.trees[0], row) for row in matrix]
 
 
