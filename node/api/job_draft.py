@@ -11,6 +11,9 @@ if TYPE_CHECKING:
     # Imported lazily: it loads pyarrow.
     from node.app.authoring.drafts.job import JobDraft
 
+_NAMED_CHARACTERS_MAX = 70
+"""Of a column in the job's name, which may have 100."""
+
 
 @dataclass(frozen=True, slots=True)
 class Draft:
@@ -44,7 +47,7 @@ class Draft:
 
 def default_texts(draft: Draft) -> tuple[str, str]:
     """The name and the purpose of a job whose author gives none."""
-    label = draft.job.label.name
+    label = draft.job.label.name[:_NAMED_CHARACTERS_MAX]
     if draft.job.event:
-        label = Message.of("the risk of {event}", event=draft.job.event)
+        label = Message.of("the risk of {event}", event=draft.job.event[:_NAMED_CHARACTERS_MAX])
     return Message.of("Predict {label}", label=label), draft.purpose or Message.of("to predict {label}", label=label)

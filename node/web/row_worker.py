@@ -145,5 +145,5 @@ def _column(column: Input) -> dict[str, Any]:
         "why_not": column.why_not,
         "categories": column.categories,
         "missing": column.missing,
-        "remarks": column.remarks,
+        "remarks": column.comments,
     }

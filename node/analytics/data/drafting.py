@@ -19,6 +19,7 @@ from node.analytics.data.amending import describe_rare
 from node.analytics.data.column_names import is_time, time_unit
 from node.analytics.data.dates import has_dates
 from node.analytics.data.draft import DATE, IDENTIFIER, Draft
+from node.analytics.data.draft_limits import Fitted, beyond_column_limit, fitted_plan
 from node.analytics.data.drafted_cohorts import TIME_COLUMNS_MAX, draft_cohorts
 from node.analytics.data.grids import cut_points, time_grid, value_range
 from node.analytics.data.guesses import describe_merges, describe_undecided, may_be_value
@@ -39,13 +40,13 @@ from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import (
     ALL,
     CODES_MAX,
-    COLUMNS_MAX,
     K_DEFAULT,
     LEVELS_MAX,
     SITE,
     SITE_IS_RESERVED,
     CategoricalColumn,
     Cohort,
+    Column,
     NumericColumn,
     parse_plan,
 )
@@ -138,9 +139,14 @@ def _guarded_draft(source: TableSource, read_as: ReadAs, k: int, judge: _Judge) 
             grid = column.time_grid if index < TIME_COLUMNS_MAX else ()
             fields = {"time_grid": grid, "time_unit": time_unit(name, grid)}
             entries[name] = replace(entries[name], column=column.model_copy(update=fields))
-    columns = {name: entry.column for name, entry in entries.items() if entry.column is not None}
-    cohorts = draft_cohorts(columns, {name: entries[name].missing_rows for name in columns}, rows.count)
-    return _draft(source, entries, cohorts, k, (*rows.notes, *person_notes(repeated_persons_in(table), k)))
+    columns = _usable(source, entries)
+
+    def cohorts_of(names: Collection[str]) -> dict[str, Cohort]:
+        kept = {name: columns[name] for name in names}
+        return draft_cohorts(kept, {name: entries[name].missing_rows for name in names}, rows.count)
+
+    fitted = fitted_plan({"k": k, "complete_cases": True}, columns, (), cohorts_of)
+    return _draft(entries, fitted, (*rows.notes, *person_notes(repeated_persons_in(table), k)))
 
 
 def _guarded(summary: _Column, k: int, real: Collection[float]) -> _Entry:
@@ -176,7 +182,8 @@ def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
     if ids and ids != SITE and is_name(ids):
         entries[ids] = _Entry(NumericColumn(identifier=True), comment)
     person = person_column_in(table)
-    return _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k, is_exact=True)), "exact")
+    fitted = fitted_plan({"disclosure": "exact", "k": k}, _usable(source, entries), [ids] if ids else [])
+    return _draft(entries, fitted, (*rows.notes, *person_notes(person, k, is_exact=True)))
 
 
 def _exact(summary: _Column, k: int, real: Collection[float]) -> _Entry:
@@ -216,7 +223,12 @@ def local_plan(
     own_factors = {*factors, *(own for own, name in spellings.items() if name in factors)}
     *_, entries = _read(source, read_as, lambda column: _local(column, column.info.name in own_factors))
     entries = {spellings.get(name, name): entry for name, entry in entries.items()}
-    return _draft(source, entries, {ALL: Cohort()}, K_DEFAULT, ())
+    usable = _usable(source, entries)
+    # It never goes on the ledger, so its length doesn't matter.
+    over = beyond_column_limit(usable, names)
+    columns = {name: column for name, column in usable.items() if name not in over}
+    plan = parse_plan({"complete_cases": True, "columns": columns, "cohorts": {ALL: {}}})
+    return _draft(entries, Fitted(plan, over, ()), ())
 
 
 def _read(
@@ -237,31 +249,25 @@ def _read(
     return rows, table, entries
 
 
-def _draft(
-    source: TableSource,
-    entries: Mapping[str, _Entry],
-    cohorts: Mapping[str, Cohort],
-    k: int,
-    notes: tuple[str, ...],
-    disclosure: str = "guarded",
-) -> Draft:
+def _usable(source: TableSource, entries: Mapping[str, _Entry]) -> dict[str, Column]:
+    """The columns that a plan could have. Raises `AnalyticsError` if there is none."""
     columns = {name: entry.column for name, entry in entries.items() if entry.column is not None}
-    left_out = {name: entry.comment for name, entry in entries.items() if entry.column is None}
     if not columns:
-        reasons = "; ".join(f"{name!r}: {reason}" for name, reason in list(left_out.items())[:3])
+        reasons = "; ".join(f"{name!r}: {entry.comment}" for name, entry in list(entries.items())[:3])
         raise AnalyticsError(f"{source.name} has no column that a study can use ({reasons})")
-    if len(columns) > COLUMNS_MAX:
-        raise AnalyticsError(
-            f"{source.name} has {len(columns):,} columns, and a study at most {COLUMNS_MAX}: "
-            "drop the others with `lepton data convert`"
-        )
-    rules = {"disclosure": disclosure, "k": k, "complete_cases": disclosure == "guarded"}
+    return columns
+
+
+def _draft(entries: Mapping[str, _Entry], fitted: Fitted, notes: tuple[str, ...]) -> Draft:
+    entries = {name: entry for name, entry in entries.items() if name not in fitted.left_out}
+    left_out = {name: entry.comment for name, entry in entries.items() if entry.column is None}
     return Draft(
-        parse_plan({**rules, "columns": columns, "cohorts": cohorts}),
-        {name: entries[name].comment for name in columns if entries[name].comment},
-        left_out,
+        fitted.plan,
+        {name: entries[name].comment for name in fitted.plan.columns if entries[name].comment},
+        {**left_out, **fitted.left_out},
         (
             *notes,
+            *fitted.notes,
             *(
                 Message.finding("draft-assumes", "{column}: {assumption}", column=name, assumption=note)
                 for name, entry in entries.items()

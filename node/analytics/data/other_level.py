@@ -9,7 +9,7 @@ from node.analytics.data.values import is_marker
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.level_texts import OTHER, level_numbers
 from node.analytics.spec.names import LISTED_MAX, listed, option
-from node.analytics.spec.plan import CODES_MAX, CategoricalColumn
+from node.analytics.spec.plan import CODES_MAX, LEVELS_MAX, CategoricalColumn
 from node.base.messages import Message
 from node.tables import is_customary_code
 from node.tables.matcher import Matcher
@@ -39,7 +39,7 @@ def with_other(column: CategoricalColumn, values: Collection[str]) -> Categorica
     codes = [text for text in unlisted if is_missing_code(text, column.levels)]
     levels = tuple(level for level in column.levels if level != OTHER)
     if len(unlisted) > len(codes) or OTHER in column.levels or (len(levels) > 2 and not level_numbers(levels)):
-        levels = (*levels, OTHER)
+        levels = (*levels[: LEVELS_MAX - 1], OTHER)
     return column.model_copy(update={"levels": levels, "missing": (*column.missing, *codes)[:CODES_MAX]})
 
 

@@ -12,13 +12,14 @@ import numpy as np
 from node.analytics.data.choices import NO_CHOICES
 from node.analytics.data.column_names import is_time
 from node.analytics.data.draft import Draft, require_epsilon
+from node.analytics.data.draft_limits import LIMIT_CODES, fitted_plan, over_limit_notes
 from node.analytics.data.drafting import draft_for_private
 from node.analytics.data.grids import cuts_within, parse_ranges, times_within, wide_range
 from node.analytics.data.persons import unit_notes
 from node.analytics.data.reading import read_columns, suspected_codes
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import option, unknown
-from node.analytics.spec.plan import ALL, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
+from node.analytics.spec.plan import CategoricalColumn, Column, NumericColumn, Plan
 from node.base.messages import Message, has_code
 from node.base.ml.accounting import DEFAULT_DELTA
 from node.tables import TableSource, column_names, find_person_column, open_rows
@@ -73,10 +74,12 @@ def draft_private_plan(
             )
     left_out = {name: why for name, why in left_out.items() if name not in columns}
     guarantee = {"epsilon": epsilon, "delta": DEFAULT_DELTA if delta is None else delta, "unit": unit}
-    plan = parse_plan({"disclosure": "private", **guarantee, "columns": columns, "cohorts": {ALL: {}}})
+    fitted = fitted_plan({"disclosure": "private", **guarantee}, columns, [name for name in (unit, *declared) if name])
+    left_out |= fitted.left_out
 
     person = None if unit else find_person_column(source, read_as, any_name=True)
     inapplicable = ["repeated-persons", "repeated-persons-suspected", "column-left-out", _VALUES_COPIED]
+    inapplicable += LIMIT_CODES
     if unit is not None:
         inapplicable += ROWS_NOT_PERSONS
     notes = (
@@ -85,11 +88,13 @@ def draft_private_plan(
             Message.finding("column-left-out", "left out {column!r}: {reason}", column=name, reason=why)
             for name, why in left_out.items()
         ),
+        *(note for note in fitted.notes if not has_code(note, "draft-over-limit")),
+        *over_limit_notes(left_out),
         *unit_notes(person, is_draft=True),
         "the draft's ranges, levels and missing codes come from your rows, and ε does not cover them. Replace them "
         "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",
     )
-    return Draft(plan, comments, left_out, notes)
+    return Draft(fitted.plan, comments, left_out, notes)
 
 
 def _copied_columns(source: TableSource, guarded: Draft, read_as: ReadAs) -> tuple[str, ...]:

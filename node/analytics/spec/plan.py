@@ -470,16 +470,18 @@ def _printable(message: str) -> str:
     return "".join(character if character.isprintable() else "?" for character in message[:2_000])
 
 
-def encode_plan(plan: Plan) -> bytes:
+def plan_json(plan: Plan) -> bytes:
     """Compact JSON in declared order. It omits defaults, so that a new field leaves older plans' encoding unchanged."""
     fields = plan.model_dump(exclude_defaults=True)
     fields["columns"] = {name: {"kind": plan.columns[name].kind, **own} for name, own in fields["columns"].items()}
-    encoded = json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
-    if len(encoded) > PLAN_BYTES_MAX:
-        raise AnalyticsError(
-            f"the plan has {len(encoded):,} bytes, but may have {PLAN_BYTES_MAX:,}: "
-            "remove columns, cohorts or time grids"
-        )
+    return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def encode_plan(plan: Plan) -> bytes:
+    """The plan for the ledger. Raises `AnalyticsError` if it is too long."""
+    if len(encoded := plan_json(plan)) > PLAN_BYTES_MAX:
+        advice = "remove columns, cohorts or time grids"
+        raise AnalyticsError(f"the plan has {len(encoded):,} bytes, but may have {PLAN_BYTES_MAX:,}: {advice}")
     return encoded
 
 
@@ -493,7 +495,6 @@ def decode_plan(encoded: bytes) -> Plan:
         raise AnalyticsError("invalid plan: it is not JSON") from error
     plan = parse_plan(fields)
     if encode_plan(plan) != encoded:
-        raise AnalyticsError(
-            Message.of("invalid plan: its encoding is not canonical; propose it with `{lepton study propose}`")
-        )
+        template = "invalid plan: its encoding is not canonical; propose it with `{lepton study propose}`"
+        raise AnalyticsError(Message.of(template))
     return plan

@@ -21,8 +21,8 @@ from node.app.authoring.files.overrides import apply_settings
 from node.app.authoring.files.protection_tables import aggregation_as_json
 from node.base.messages import Message
 from node.learning.spec.families import INITIAL_ARRAYS
-from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Recipe, canonical_json
+from node.learning.spec.job import JobSpec, ledger_json
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import CHANGES_SINCE
 from node.learning.spec.statistics import trained_batch_rows
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
@@ -74,7 +74,7 @@ def changed(
     recipe = before.model_copy(update={name: getattr(after, name) for name in names})
     if protocol >= CHANGES_SINCE:
         recipe = _with_position_of(before, recipe)
-    terms = replace(new.terms, recipe=canonical_json(recipe.model_dump()))
+    terms = replace(new.terms, recipe=ledger_json(recipe))
     if not _names(settings, "aggregation.weighting") and not new.aggregation.is_robust:
         terms = replace(terms, weight_cap_permille=proposal.terms.weight_cap_permille)
     options = replace(new.options, about=proposal.options.about)

@@ -26,9 +26,9 @@ from node.core.permits import Journal, Kind, Name
 from node.engine.training.files import OPTIMIZER_SUFFIX, file_digest
 from node.engine.training.starts import stage_start
 from node.learning.spec.families import ESTIMATORS_MAX
-from node.learning.spec.job import JobSpec
+from node.learning.spec.job import JobSpec, ledger_json
 from node.learning.spec.modelfile import open_forest, optimizer_digest, start_of
-from node.learning.spec.recipe import Recipe, canonical_json
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.server_optimizers import optimizer_of
 from node.learning.spec.settings import BATCHNORM_PROGRESS_VERSION, CHANGES_SINCE, Start
 from node.learning.spec.trees import Trees
@@ -91,7 +91,7 @@ def continued(
         template = "The new job starts from the old one's worst model, and will {direction} `{metric}`."
         warn(Message.finding("metric-direction-corrected", template, direction=direction, metric=metric.name))
     recipe = recipe.model_copy(update={"start": start, "privacy": privacy, "metric": metric})
-    return replace(terms, recipe=canonical_json(recipe.model_dump()))
+    return replace(terms, recipe=ledger_json(recipe))
 
 
 def continued_options(job: Mapping[str, Any]) -> JobOptions:
@@ -224,7 +224,7 @@ def _with_more_trees(
         sums = sums_of(recipe, len(forest.trees))
     except ValueError as error:
         raise JobFileError(str(error)) from error
-    return replace(terms, rounds=sums, minimum=count, recipe=canonical_json(recipe.model_dump()))
+    return replace(terms, rounds=sums, minimum=count, recipe=ledger_json(recipe))
 
 
 def too_few_for_masks(sent: str) -> str:

@@ -22,9 +22,9 @@ from node.base.ml.selection import LOSS
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start
 from node.learning.spec.evaluation import EvaluationSettings
-from node.learning.spec.job import JobSpec
+from node.learning.spec.job import JobSpec, ledger_json
 from node.learning.spec.modelfile import open_model, start_of
-from node.learning.spec.recipe import Recipe, canonical_json
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import Metric, Start
 from node.learning.spec.time_limit import why_time_limit_too_new
 from node.ledger.contracts.training import JobTerms, exact_options, named_terms
@@ -87,7 +87,7 @@ def evaluation_terms(
         participants=tuple(OrgId(org) for org in sorted(set(participants))),
         rounds=1,
         minimum=len(set(participants)),
-        recipe=canonical_json(recipe.model_copy(update=changes).model_dump()),
+        recipe=ledger_json(recipe.model_copy(update=changes)),
         progress_deadline_ms=DEADLINE_MS if job is None else job["deadline_ms"],
     )
 

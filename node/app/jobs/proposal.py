@@ -23,11 +23,10 @@ from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.engine.training.starts import stage_start
 from node.learning.program.start_recipe import with_start
 from node.learning.spec.first_range import first_exponent
-from node.learning.spec.job import JobSpec
+from node.learning.spec.job import JobSpec, ledger_json
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, is_finite, is_model, open_start, start_of
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import declared_length
-from node.learning.spec.recipe import canonical_json
 from node.learning.spec.settings import BATCHNORM_PROGRESS_VERSION
 from node.learning.spec.size import require_size
 from node.ledger.contracts.training import JobTerms
@@ -105,7 +104,7 @@ def for_ledger(terms: JobTerms, start: Buffer | None) -> JobTerms:
         recipe = with_start(JobSpec.parse(terms.recipe).recipe, start, BATCHNORM_PROGRESS_VERSION)
         require_size(declared_length(recipe))
         exponent = first_exponent(recipe, terms.exponent)
-        terms = replace(terms, recipe=canonical_json(recipe.model_dump()), exponent=exponent)
+        terms = replace(terms, recipe=ledger_json(recipe), exponent=exponent)
     return replace(terms, recipe=JobSpec.parse(terms.recipe).for_ledger())
 
 

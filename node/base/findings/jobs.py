@@ -24,12 +24,28 @@ DECLARED: Final = (
         "A column may have serial dates or placeholder dates. The draft's table of columns and its comments say so.",
     ),
     Declaration(
+        "draft-fewer-categories",
+        Outcome.REPAIRS,
+        "To fit a recipe's size, a draft lists only the most common categories. The members add others.",
+    ),
+    Declaration(
         "draft-missing-codes",
         Outcome.REPAIRS,
         "A draft treats values such as 999 as missing. To keep one, draft again with `--real`.",
     ),
+    Declaration(
+        "draft-over-limit",
+        Outcome.REPAIRS,
+        "A table has more columns than a job or study can hold, so the draft leaves out the last ones. To choose "
+        "others, edit the draft, or first drop columns with `lepton data convert`.",
+    ),
     Declaration("draft-spellings", Outcome.REPAIRS, "How a draft reads categories that differ only in case."),
     Declaration("draft-unlabelled", Outcome.DETAIL, "Training will exclude the rows that have no label."),
+    Declaration(
+        "draft-without-typical",
+        Outcome.INFORMS,
+        "A wide draft has no room for `typical`, so approvals don't compare units. Agree on them with the members.",
+    ),
     Declaration("earlier-outputs-deleted", Outcome.REPAIRS, "The files of an earlier attempt to approve were deleted."),
     Declaration(
         "ids-spelled-alike",

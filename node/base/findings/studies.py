@@ -290,6 +290,13 @@ _ROUTINE: Final = (
         Outcome.DETAIL,
         "The draft of a study lacks a column, such as an identifier or free text. A comment in the file says why.",
     ),
+    Declaration("draft-fewer-cuts", Outcome.REPAIRS, "To fit a plan's size, a draft's histograms have wider bins."),
+    Declaration(
+        "draft-without-cohorts",
+        Outcome.REPAIRS,
+        "To fit a plan's size, a guarded draft has only the cohort `all`. Before protocol version 8, add the cohorts "
+        "that your queries need.",
+    ),
     Declaration("columns-omitted", Outcome.DETAIL, "Queries see the columns that you omit as missing."),
     Declaration("no-cohort-trimmed", Outcome.DETAIL, "No cohort has isolated fewer than k of your rows so far."),
     Declaration(

@@ -292,7 +292,7 @@ def _draft_row(column: "Input") -> tuple[str, str, str]:
     notes = [f"rare categories commented out: {len(column.rare)}"] if column.rare else []
     if column.missing:
         notes.append(f"treated as missing: {', '.join(map(str, column.missing))}")
-    return column.name, column.kind, "; ".join([*notes, *column.remarks])
+    return column.name, column.kind, "; ".join([*notes, *column.comments])
 
 
 def _from_script(

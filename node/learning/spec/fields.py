@@ -17,6 +17,7 @@ from node.base.text import unsafe_character
 
 VALUE_MAX: Final = 1e30
 """Largest magnitude in a numeric column. Sums of squares of such values don't overflow float64."""
+TEXT_LENGTH_MAX: Final = 128
 DIMENSIONS_MAX: Final = 64
 """NumPy's limit for a tensor. Multiplying millions of dimensions would block the daemon for minutes."""
 
@@ -29,7 +30,7 @@ def _require_printable(text: str, info: ValidationInfo) -> str:
     return text
 
 
-Text = Annotated[str, StringConstraints(min_length=1, max_length=128), AfterValidator(_require_printable)]
+Text = Annotated[str, StringConstraints(min_length=1, max_length=TEXT_LENGTH_MAX), AfterValidator(_require_printable)]
 Sha256 = Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")]
 Shapes = tuple[tuple[str, tuple[int, ...]], ...]
 """Tensors as (name, shape) pairs."""

@@ -37,8 +37,8 @@ from node.learning.spec.sums import Sum
 from node.learning.spec.time_limit import TimeLimit, check_time_limit
 from node.learning.spec.trees import Trees, check_constraints
 
-RECIPE_BYTES_MAX: Final = 48 * 1024
-"""Limit on a recipe, not counting a source that is kept off the ledger."""
+RECIPE_BYTES_MAX: Final = 80 * 1024
+"""Limit on a recipe without an off-ledger source: the ledger's 32 KiB, and the defaults that a model file adds."""
 COLUMNS_MAX: Final = INPUTS_MAX
 DEVICE_VARIABLE: Final = "LEPTON_DEVICE"
 """Environment variable for the worker's device: auto, cpu, cuda or mps."""

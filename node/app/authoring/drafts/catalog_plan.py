@@ -4,18 +4,19 @@ Other members wrote the names, types and schemas. Whatever a plan cannot hold is
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from node.analytics.data.column_names import is_time, time_unit
 from node.analytics.data.draft import DATE, IDENTIFIER, SINGLE_COHORTS_MAX, Draft, cohort_name
+from node.analytics.data.draft_limits import fitted_plan, only_all
 from node.analytics.data.grids import FOLLOW_UP_ASSUMED, cuts_within, parse_ranges, time_ladder, times_within
 from node.analytics.data.values import in_r_order
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed, unknown
-from node.analytics.spec.plan import ALL, COLUMNS_MAX, LEVELS_MAX, MAGNITUDE_MAX, SITE, SITE_IS_RESERVED, parse_plan
+from node.analytics.spec.plan import ALL, LEVELS_MAX, MAGNITUDE_MAX, SITE, SITE_IS_RESERVED
 from node.app.authoring.files.studyfile import FILL_IN
 from node.app.text.member_lists import some_of
 from node.base.column_names import is_named_as_quantity, named_like_person_ids
@@ -24,10 +25,6 @@ from node.base.ml.accounting import DEFAULT_DELTA
 from node.base.spellings import is_yes_and_no, match_names
 from node.edge.rpc.data_shapes import CatalogColumn, CatalogEntry
 
-COLUMNS_BYTES_MAX: Final = 36 << 10
-"""Of the columns in the plan, which leaves room for its cohorts."""
-COHORTS_BYTES_MAX: Final = 8 << 10
-"""Of the names in `complete`. Each also is in a cohort's name."""
 RANGE_WIDTH_MIN: Final = 1e-6
 CODES_MAX: Final = 10
 """Whole numbers in a wider range are a quantity."""
@@ -78,20 +75,21 @@ def draft_catalog_plan(
         persons = ids[0]
         remarks = _remarks(variables[persons], owners)
         entries[persons] = _Entry({"kind": "numeric", "identifier": True}, [IDENTIFIER, *remarks])
-    entries = _within_limits(entries, persons)
     columns = {name: entry.fields for name, entry in entries.items() if entry.fields is not None}
     comments = {name: "; ".join(entry.comments) for name, entry in entries.items() if entry.comments}
     left_out = {name: comments.pop(name) for name in entries if name not in columns}
     if not columns:
         reasons = "; ".join(f"{name!r}: {reason}" for name, reason in list(left_out.items())[:3])
         raise AnalyticsError(f"{data_sets[0]['name']} has no column that a study can use ({reasons})")
-    fields: dict[str, Any] = {"disclosure": disclosure, "columns": columns, "cohorts": {ALL: {}}}
-    if disclosure == "guarded":
-        fields |= {"cohorts": _cohorts(list(columns)), "complete_cases": True}
+    rules: dict[str, Any] = {"disclosure": disclosure, "complete_cases": disclosure == "guarded"}
     if disclosure == "private":
-        fields |= {"epsilon": epsilon, "delta": DEFAULT_DELTA if delta is None else delta, "unit": unit}
+        rules |= {"epsilon": epsilon, "delta": DEFAULT_DELTA if delta is None else delta, "unit": unit}
+    needed = [name for name in (persons, *public_ranges) if name]
+    fitted = fitted_plan(rules, columns, needed, _cohorts if disclosure == "guarded" else only_all)
+    entries = {name: entry for name, entry in entries.items() if name not in fitted.left_out}
     unfilled = {name: entry.unfilled for name, entry in entries.items() if entry.unfilled}
-    return Draft(parse_plan(fields), comments, left_out, _notes(entries, disclosure), unfilled)
+    notes = (*fitted.notes, *_notes(entries, disclosure))
+    return Draft(fitted.plan, comments, {**left_out, **fitted.left_out}, notes, unfilled)
 
 
 def _variables(data_sets: Sequence[CatalogEntry]) -> dict[str, dict[str, CatalogColumn]]:
@@ -221,33 +219,13 @@ def _remarks(forms: _Forms, owners: Sequence[str]) -> list[str]:
     return remarks
 
 
-def _within_limits(entries: Mapping[str, _Entry], unit: str | None) -> dict[str, _Entry]:
-    """Leave out the columns for which the plan has no room. One place is kept for the unit."""
-    kept = dict(entries)
-    count = int(unit is not None)
-    size = 0
-    for name, entry in entries.items():
-        if entry.fields is None or name == unit:
-            continue
-        own_size = len(repr((name, entry.fields)).encode())
-        if count == COLUMNS_MAX or size + own_size > COLUMNS_BYTES_MAX:
-            kept[name] = _Entry(None, ["the plan is full; to use it, declare it instead of another column"])
-        else:
-            count += 1
-            size += own_size
-    return kept
-
-
-def _cohorts(names: Sequence[str]) -> dict[str, Any]:
+def _cohorts(names: Collection[str]) -> dict[str, Any]:
     """The catalog doesn't say which columns have missing values, so any may."""
     cohorts: dict[str, Any] = {ALL: {}}
-    size = len(repr(names).encode())
-    if size > COHORTS_BYTES_MAX:
-        return cohorts
-    for name in names[:SINGLE_COHORTS_MAX]:
+    for name in list(names)[:SINGLE_COHORTS_MAX]:
         cohorts[cohort_name(cohorts, (), [name])] = {"complete": [name]}
     if len(names) > 1:
-        cohorts["complete"] = {"complete": names}
+        cohorts["complete"] = {"complete": list(names)}
     return cohorts
 
 

@@ -16,6 +16,7 @@ from node.base.messages import Message
 from node.base.text import unsafe_character
 from node.base.time_zones import NO_ZONE
 from node.base.toml_text import to_toml
+from node.learning.spec.fields import TEXT_LENGTH_MAX, VALUE_MAX
 from node.learning.spec.recipe import COLUMNS_MAX
 from node.ledger.contracts.schemas import SchemaColumn
 from node.tables import (
@@ -47,6 +48,9 @@ SKEW_MAX: Final = 3.0
 """A column with a higher skewness is log-transformed, if that reduces the skew enough."""
 DATE_PARTS: Final = {"date": ("month", "weekday"), "time": ("month", "weekday", "hour")}
 """The features of each type of date."""
+RARE_NAMED_MAX: Final = 10
+"""A shortened column's comment names its unlisted categories if it has at most this many, and otherwise counts them."""
+TOO_MANY: Final = Message.of("a job can have at most {limit} columns", limit=COLUMNS_MAX)
 _UNTYPED = Message.of("it has lists or binary data; if that is text, convert the file to CSV")
 
 
@@ -63,6 +67,8 @@ class Input:
     categories: tuple[str, ...] = ()
     rare: tuple[str, ...] = ()
     """Rare categories, which are listed only in a comment."""
+    unlisted: int = 0
+    """The number of further categories, which are not even named in a comment."""
     category_rows: Mapping[str, int] = field(default_factory=dict, compare=False, repr=False)
     """The number of rows with each category. Empty for a schema."""
     open: bool = False
@@ -87,6 +93,13 @@ class Input:
     def is_taken(self) -> bool:
         """Whether the job uses this column."""
         return not self.why_not
+
+    @property
+    def comments(self) -> tuple[str, ...]:
+        """The `remarks`, after the number of `unlisted` categories."""
+        if not self.unlisted:
+            return self.remarks
+        return (Message.of("less common categories that are not listed: {count:,}", count=self.unlisted), *self.remarks)
 
 
 def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, splits_values: bool = False) -> Input:
@@ -154,7 +167,11 @@ def as_label(column: DraftColumn, cells: Any) -> Input:
         return dates
     if evidence := why_long_code(column, cells):
         return _code(column, cells, evidence, TEXTS_MAX)
-    return by_type(column, cells)
+    entry = by_type(column, cells, column.values)
+    if entry.kind == "categorical" and (count := len(entry.category_rows)) > TEXTS_MAX:
+        reason = Message.of("it has {count:,} classes, and the limit is {limit}", count=count, limit=TEXTS_MAX)
+        return Input(column.name, why_not=reason)
+    return entry
 
 
 def identifier_reason(name: str, evidence: str, *, repeats: bool) -> str:
@@ -227,13 +244,16 @@ def _value_counts(texts: Any) -> dict[str, int]:
 
 
 def without_unsafe_text(column: Input) -> Input:
-    """Remove what a recipe would reject: names and values with control characters."""
+    """Remove what a recipe would reject: long names, and names and values with control characters."""
     if character := unsafe_character(column.name):
         escaped = column.name.encode("unicode_escape").decode()
         return Input(
             escaped,
             why_not=Message.of("its name contains the control character {character}; rename it", character=character),
         )
+    if len(column.name) > TEXT_LENGTH_MAX:
+        reason = Message.of("its name has more than {limit} characters; rename it", limit=TEXT_LENGTH_MAX)
+        return Input(column.name, why_not=reason)
     unsafe = {value: found for value in (*column.categories, *column.rare) if (found := unsafe_character(value))}
     if not unsafe:
         return column
@@ -309,6 +329,8 @@ def categorical(column: DraftColumn, counts: dict[str, int]) -> Input:
 def _numeric(column: DraftColumn, cells: Any) -> Input:
     values, _ = typed("number", cells)
     numbers = np.asarray(values.drop_null(), np.float64)
+    if np.abs(numbers).max() > VALUE_MAX:
+        return Input(column.name, why_not=Message.of("it has values beyond ±1e30; use a larger unit"))
     remarks = list(_missing_remarks(column))
     remarks.append(Message.of("range in your data: {low:.6g} to {high:.6g}", low=numbers.min(), high=numbers.max()))
     transform = "signed_log" if _needs_log(numbers) else ""
@@ -389,8 +411,20 @@ def from_schema(column: SchemaColumn) -> Input:
     return Input(column.name, "numeric", unit=column.unit, range=ends)
 
 
-def within_column_limit(inputs: Sequence[Input], limit: int = COLUMNS_MAX) -> tuple[Input, ...]:
-    """Exclude the columns beyond `limit`."""
-    over = [column.name for column in inputs if column.is_taken][limit:]
-    too_many = Message.of("a job can have at most {limit} columns", limit=COLUMNS_MAX)
-    return tuple(replace(column, why_not=too_many) if column.name in over else column for column in inputs)
+def within_column_limit(inputs: Sequence[Input], limit: int, needed: Collection[str]) -> tuple[Input, ...]:
+    """Exclude the columns beyond `limit`. The `needed` ones get their places first."""
+    taken = [column.name for column in inputs if column.is_taken]
+    over = set(sorted(taken, key=lambda name: name not in needed)[limit:])
+    return tuple(replace(column, why_not=TOO_MANY) if column.name in over else column for column in inputs)
+
+
+def most_common(column: Input, limit: int) -> Input:
+    """List only this many categories. A closed column, as from a schema, keeps all of them."""
+    if not column.open:
+        return column
+    kept = set(sorted(column.categories, key=lambda name: -column.category_rows.get(name, 0))[:limit])
+    unlisted = len(column.categories) - len(kept) + len(column.rare)
+    if len(kept) == len(column.categories) and unlisted <= RARE_NAMED_MAX:
+        return column
+    categories = tuple(name for name in column.categories if name in kept)
+    return replace(column, categories=categories, rare=(), unlisted=column.unlisted + unlisted)

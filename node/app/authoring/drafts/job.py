@@ -25,13 +25,13 @@ from node.app.authoring.drafts.columns import (
     markers_to_missing,
     with_range,
     with_zone,
-    within_column_limit,
     without_unsafe_text,
 )
 from node.app.authoring.drafts.drafters import drafter_for
 from node.app.authoring.drafts.errors import JobDraftError
 from node.app.authoring.drafts.labels import label_from_cells, label_from_schema, time_label
 from node.app.authoring.drafts.leakage import without_leaks
+from node.app.authoring.drafts.limits import fitted_plan, require_short_names
 from node.app.authoring.drafts.privacy import disclosure_findings, unit_notes
 from node.app.authoring.drafts.series import Log, SeriesOptions, SeriesPlan, plan_series, read_log
 from node.app.authoring.drafts.settings import Problem
@@ -123,7 +123,7 @@ class JobDraft:
     def findings(self, *, is_private: bool = False) -> list[str]:
         """What the proposer must know, or accept, before the file is written. Raises `JobDraftError`."""
         plan = self.plan(is_private=is_private)
-        notes = [*self.notes, *plan.notes]
+        notes = [*self.notes, *plan.notes, *plan.limit_notes]
         if not is_private:
             return [*notes, TREES_SUGGESTION] if self.suits_trees else notes
         notes += unit_notes(self.persons, self.suspect)
@@ -141,21 +141,27 @@ class JobDraft:
         """The job's final inputs, its split and its history features. Raises `JobDraftError`."""
         inputs = self.private_inputs if is_private else self.inputs
         unit = self.persons.name if is_private and self.persons else None
-        return plan_series(self.log, self.label, inputs, is_private=is_private, unit=unit)
+
+        def plan_of(columns: Sequence[Input]) -> SeriesPlan:
+            plan = plan_series(self.log, self.label, columns, is_private=is_private, unit=unit)
+            return replace(plan, inputs=tuple(self._published(one, is_private=is_private) for one in plan.inputs))
+
+        label = self._published(self.label, is_private=is_private)
+        return fitted_plan(label, inputs, self.log.options.needed, plan_of)
+
+    def _published(self, column: Input, *, is_private: bool) -> Input:
+        """A private job has its ranges. Series differ in scale, so their values say little about their unit."""
+        if is_private:
+            return replace(with_range(column), typical=None, open=False)
+        return column if self.log.options.time is None else replace(column, typical=None)
 
     def text(self, *, source: str, out: str, name: str, purpose: str, epsilon: float | None = None) -> str:
         """The file's content. With `epsilon`, the job is differentially private."""
         require_options(self.family, epsilon=epsilon)
-        label, plan = self.label, self.plan(is_private=epsilon is not None)
-        if epsilon is not None:
-            if self.event is not None:
-                raise JobDraftError(Message.of("{reason}; draft it without --epsilon", reason=SURVIVAL_NOT_PRIVATE))
-            label = with_range(label)
-            plan = replace(plan, inputs=tuple(map(with_range, plan.inputs)))
-        if epsilon is not None or plan.declared.time is not None:
-            # A private job has its ranges. Series differ in scale, so their values say little about their unit.
-            label = replace(label, typical=None)
-            plan = replace(plan, inputs=tuple(replace(column, typical=None) for column in plan.inputs))
+        if epsilon is not None and self.event is not None:
+            raise JobDraftError(Message.of("{reason}; draft it without --epsilon", reason=SURVIVAL_NOT_PRIVATE))
+        label = self._published(self.label, is_private=epsilon is not None)
+        plan = self.plan(is_private=epsilon is not None)
         taken = [column for column in plan.inputs if column.is_taken]
         if plan.history is not None:
             taken += [Input(feature.name, "numeric") for feature in plan.history.derived(label.name)]
@@ -207,6 +213,7 @@ def draft_from_rows(
     choice = parse_read_as(read_as)
     rows, label, event = _open(path.name, source, choice, label, event)
     series = series.resolved(partial(_column_named, path.name, names=rows.names), label, event)
+    require_short_names(label, event, series.group, *series.needed)
     table, numbers = _load(path, rows, progress)
     table, codes = _take_target_codes(table, rows, choice, [name for name in (label, event) if name])
     examine = partial(read_log, table, numbers, series)  # Unlabelled rows are history too.
@@ -248,7 +255,7 @@ def draft_from_rows(
         *date_notes,
         *leak_notes,
     )
-    kept = drafter.inputs(within_column_limit(inputs))
+    kept = drafter.inputs(inputs)
     if not family.supports(Feature.TRANSFORM):
         kept = tuple(replace(column, transform="") for column in kept)
     suspect = cache(lambda: suspected_person_column(table.select(list(features))))
@@ -399,7 +406,7 @@ def draft_from_schema(
         raise JobDraftError(f"cannot use {event} as the event: it must be 1 (observed) or 0 (censored)")
     inputs = [from_schema(column) for column in columns if column.name not in targets]
     unit = None if series.group is None else PersonColumn(series.group, persons=0, rows=0, missing=0)
-    return JobDraft(within_column_limit(inputs), (), None, targets[label], event, family, persons=unit, log=log)
+    return JobDraft(tuple(inputs), (), None, targets[label], event, family, persons=unit, log=log)
 
 
 def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str, ...]:

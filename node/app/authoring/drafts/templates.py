@@ -24,6 +24,8 @@ seed = 0
 
 OPTIONS = "# To check or approve it with the same file, add: {options}\n"
 
+UNCOMMENTED = "\n# The table is too wide for comments on its columns. Excluded columns: {count:,}.\n"
+
 HELD_OUT = "each member holds out {part} to evaluate each round's model"
 COLUMN_COMMENTS = {
     "open": "participants add their own categories, and share the names with each other",

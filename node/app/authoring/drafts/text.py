@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 from node.app.authoring.drafts import templates
 from node.app.authoring.drafts.columns import Input
@@ -13,6 +13,9 @@ from node.app.authoring.files.schemafile import RARE_ROWS
 from node.base.toml_text import comment_line, one_line, setting, to_toml
 from node.learning.spec.settings import Latest
 from node.tables import PersonColumn
+
+COMMENTED_BYTES_MAX: Final = 256 << 10
+"""A longer draft has no comments on its columns. A job file may have 1 MiB, as may a form, which can triple it."""
 
 
 def job_text(
@@ -30,10 +33,8 @@ def job_text(
     options: str,
 ) -> str:
     """The content of the job file."""
-    inputs: Sequence[Input] = plan.inputs
     privacy = templates.NOT_PRIVATE if event is None else ""
     if epsilon is not None:
-        inputs = [replace(column, open=False) for column in inputs]
         privacy = _privacy(epsilon, persons)
     head = templates.HEAD.format(
         source=one_line(source),
@@ -50,7 +51,12 @@ def job_text(
         history=_history_lines(plan),
         settings=settings.sections,
     )
-    return head + "".join(f"\n{_entry(column)}" for column in inputs)
+    text = head + "".join(f"\n{_entry(column)}" for column in plan.inputs)
+    if len(text.encode()) <= COMMENTED_BYTES_MAX:
+        return text
+    taken = [replace(column, rare=(), unlisted=0, remarks=()) for column in plan.inputs if column.is_taken]
+    entries = "".join(f"\n{_entry(column)}" for column in taken)
+    return head + entries + templates.UNCOMMENTED.format(count=len(plan.inputs) - len(taken))
 
 
 def _split_lines(plan: SeriesPlan) -> str:
@@ -116,7 +122,7 @@ def _label_lines(label: Input, event: str | None) -> str:
     elif label.kind == "boolean":
         lines = [setting("label", label.name, "the column to predict (0 or 1)")]
     else:
-        lines = [setting("label", _fields(replace(label, open=False)), "the column to predict")]
+        lines = [setting("label", column_fields(replace(label, open=False)), "the column to predict")]
     if label.rare:
         lines.append(comment_line(f"rare classes (fewer than {RARE_ROWS} rows): {_listed(label.rare)}"))
         lines.append("# Add them to the categories, or remove their rows.")
@@ -135,17 +141,19 @@ def _entry(column: Input) -> str:
 
 def _lines(column: Input) -> list[str]:
     lines = ["[[recipe.columns]]"]
-    lines += [setting(key, value, templates.COLUMN_COMMENTS.get(key, "")) for key, value in _fields(column).items()]
+    lines += [
+        setting(key, value, templates.COLUMN_COMMENTS.get(key, "")) for key, value in column_fields(column).items()
+    ]
     if column.rare:
         lines.append(comment_line(f"rare categories (fewer than {RARE_ROWS} rows): {_listed(column.rare)}"))
     if column.rare and not column.open:
         lines.append(
             "# Add those that are not sensitive. A member cannot take part if most of its values are unlisted."
         )
-    return [*lines, *map(comment_line, column.remarks)]
+    return [*lines, *map(comment_line, column.comments)]
 
 
-def _fields(column: Input) -> dict[str, Any]:
+def column_fields(column: Input) -> dict[str, Any]:
     """The column's settings, without those that have their default."""
     fields: dict[str, Any] = {"kind": column.kind, "name": column.name}
     if column.unit:

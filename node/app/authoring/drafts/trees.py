@@ -1,30 +1,31 @@
 """Adapts a draft to gradient-boosted trees, which accept many categories."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
 from node.app.authoring.drafts import templates
-from node.app.authoring.drafts.columns import Input
+from node.app.authoring.drafts.columns import Input, most_common
 from node.app.authoring.drafts.settings import Settings
-from node.base.messages import Message
+from node.app.authoring.drafts.text import column_fields
 from node.base.toml_text import one_line, to_toml
-from node.learning.spec.recipe import canonical_json
-from node.learning.spec.trees import Trees
+from node.learning.spec.columns import CLASSES_MIN
+from node.learning.spec.forest_codec import TREES_MAX
+from node.learning.spec.job import JobSpec
+from node.learning.spec.trees import WORDS_MAX, Trees
+from node.learning.trees.boosting import length_bound
 from node.learning.trees.layout import CATEGORIES_MAX
+from node.learning.trees.objectives import outputs_of
 
 PATIENCE: Final = 40
-LISTED_BYTES_MAX: Final = 16 * 1024
-"""Limit on the categories of all columns together: half of what the ledger accepts as a recipe."""
-LISTED_MIN: Final = 8
-"""The number of categories that a column may list, even if that exceeds `LISTED_BYTES_MAX`."""
-RARE_NAMED_MAX: Final = 10
-"""A comment names a column's unlisted categories if it has at most this many, and otherwise counts them."""
+SAMPLED_FEATURES_MIN: Final = 16
+"""A draft whose histograms are too long halves `colsample_bytree` until a tree has at most this many features."""
 
 
 def tree_settings(label: Input, inputs: Sequence[Input]) -> Settings:
-    """The default settings, with those that are worth tuning written out."""
-    defaults, weights = Trees(kind="trees"), ""
+    """The default settings, or smaller ones that fit, with those that are worth tuning written out."""
+    defaults = _fitting_model(label, inputs)
+    weights = ""
     if label.kind == "boolean":
         weights = templates.POSITIVE_WEIGHT
     elif label.kind == "categorical":
@@ -38,27 +39,34 @@ def tree_settings(label: Input, inputs: Sequence[Input]) -> Settings:
 
 
 def tree_inputs(inputs: Sequence[Input]) -> tuple[Input, ...]:
-    """The columns with as many common categories as trees and a recipe can hold."""
-    limit = CATEGORIES_MAX
-    while True:
-        columns = tuple(_most_common(column, limit) for column in inputs)
-        size = len(canonical_json([column.categories for column in columns if column.is_taken]))
-        if size <= LISTED_BYTES_MAX or limit <= LISTED_MIN:
-            return columns
-        limit //= 2
+    """The columns with as many common categories as trees can hold."""
+    return tuple(most_common(column, CATEGORIES_MAX) for column in inputs)
 
 
-def _most_common(column: Input, limit: int) -> Input:
-    """A closed column, as from a schema, keeps all its categories."""
-    if not column.open:
-        return column
-    kept = set(sorted(column.categories, key=lambda name: -column.category_rows[name])[:limit])
-    unlisted = len(column.categories) - len(kept) + len(column.rare)
-    if len(kept) == len(column.categories) and unlisted <= RARE_NAMED_MAX:
-        return column
-    return replace(
-        column,
-        categories=tuple(name for name in column.categories if name in kept),
-        rare=(),
-        remarks=(Message.of("less common categories that are not listed: {count:,}", count=unlisted), *column.remarks),
-    )
+def _fitting_model(label: Input, inputs: Sequence[Input]) -> Trees:
+    """The first of `_models` whose trees and histograms are within the limits, which grow with the classes."""
+    if not inputs or (label.kind == "categorical" and len(label.categories) < CLASSES_MIN):
+        return Trees(kind="trees")  # The draft is invalid until it is edited.
+    fields = {
+        "label": label.name if label.kind == "boolean" else column_fields(replace(label, open=False)),
+        "columns": list(map(column_fields, inputs)),
+        "model": {"kind": "trees"},
+        "seed": 0,
+    }
+    recipe = JobSpec.from_json(fields).recipe
+    rounds = min(Trees(kind="trees").n_estimators, TREES_MAX // outputs_of(recipe))
+    for model in _models(rounds, len(inputs)):
+        if length_bound(recipe.model_copy(update={"model": model})) <= WORDS_MAX:
+            return model
+    raise AssertionError("a stump of few features always fits")
+
+
+def _models(rounds: int, features: int) -> Iterator[Trees]:
+    """The default, and then ever smaller trees: first with fewer features, which costs less accuracy than depth."""
+    model = Trees(kind="trees", n_estimators=rounds)
+    yield model
+    while model.colsample_bytree * features > SAMPLED_FEATURES_MIN:
+        model = model.model_copy(update={"colsample_bytree": model.colsample_bytree / 2})
+        yield model
+    for depth in reversed(range(1, model.max_depth)):
+        yield model.model_copy(update={"max_depth": depth})

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from node.app.authoring.files import protection_tables as tables
 from node.app.authoring.files.about_table import why_not_proposed
 from node.app.authoring.files.forecast_job import why_series_too_new
+from node.app.authoring.files.recipe_size import why_size_too_new
 from node.app.authoring.files.typical_values import why_typical_too_new
 from node.base.codec import encode
 from node.base.errors import ExplainedError
@@ -78,7 +79,7 @@ class JobProposal:
         aggregation = replace(self.aggregation, bits=self.for_protocol(protocol).bits_for(values))
         if problem := why_series_too_new(recipe, protocol) or why_typical_too_new(recipe, protocol):
             raise JobFileError(problem)
-        if problem := why_time_limit_too_new(recipe, protocol):
+        if problem := why_time_limit_too_new(recipe, protocol) or why_size_too_new(recipe, protocol):
             raise JobFileError(problem)
         if refusal := why_not_proposed(self.options.about):
             raise JobFileError(refusal)

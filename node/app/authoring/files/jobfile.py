@@ -27,6 +27,7 @@ from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.job_toml import read_toml
 from node.app.authoring.files.pooled_metrics import resolve_pooling
 from node.app.authoring.files.program_table import ProgramTable
+from node.app.authoring.files.recipe_size import require_recipe_size
 from node.app.authoring.files.script_features import require_selection_metric
 from node.app.authoring.files.typical_values import typical_for_protocol
 from node.base.config_files import parse_json, read_config
@@ -60,7 +61,7 @@ from node.ledger.contracts.training import (
     why_not_early_start,
 )
 from node.ledger.contracts.training.exact import exact_options
-from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
+from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 DEADLINE_MS: Final = 5_000
@@ -289,6 +290,7 @@ class JobFile(StrictModel):
         terms = self.model_copy(update={"recipe": recipe}).terms(file, count)
         count = len(terms.participants) or count
         with _blaming(file):
+            require_recipe_size(terms.recipe)
             self._check_participants(count)
             require_selection_metric(JobSpec.lenient(terms.recipe))
         about = self.about.terms(self.keep_until)
@@ -358,12 +360,7 @@ class JobFile(StrictModel):
         # The default minimum grows with the network, so only the real proposal can tell whether it is too high.
         is_undecided = not self.participants and self.minimum is None and start_with < count
         job = self.model_copy(update={"start_with": None}) if is_undecided else self
-        proposal = job.proposal(file, count, PROTOCOL_VERSION)
-        size, program = len(proposal.terms.recipe), JobSpec.parse(proposal.terms.recipe).program
-        # A source that is named by its digest is removed from the recipe before the proposal.
-        if (program is None or program.sha256 is None) and size > RECIPE_BYTES_MAX:
-            raise JobFileError(f"{file}: the recipe has {size:,} bytes; the limit is {RECIPE_BYTES_MAX:,}")
-        return proposal
+        return job.proposal(file, count, PROTOCOL_VERSION)
 
 
 @contextmanager

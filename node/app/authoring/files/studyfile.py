@@ -43,6 +43,8 @@ FILL_IN: Final = "FILL IN"
 
 _EPOCH: Final = datetime.date(1970, 1, 1)
 _LINE_CHARACTERS_MAX: Final = 110
+_LEFT_OUT_NAMED_MAX: Final = 300
+"""Comments on thousands of columns would exceed the limit of a TOML file."""
 _COLUMN_KEYS: Final = (*NumericColumn.model_fields, "levels", "checkbox", "open")
 _TERMS = """\
 # A study: the analysis plan that each data owner approves once. Its contents, except comments, go on the ledger.
@@ -269,13 +271,21 @@ def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
         lines = [_column_line(key, value) for key, value in fields.items()]
         blocks.append("\n".join([f"[columns.{toml_key(name)}]", *remarks, *lines]))
     if draft and draft.left_out:
-        lines = [line for name, why in draft.left_out.items() for line in _comment(f"Left out {name!r}: {why}")]
-        blocks.append("\n".join(lines))
+        blocks.append("\n".join(_left_out_lines(draft.left_out)))
     cohorts = [f"{toml_key(name)} = {_cohort_text(cohort)}" for name, cohort in study.plan.cohorts.items()]
     about = [setting(key, text) for key, text in study.about.model_dump(exclude_defaults=True).items()]
     blocks.append("\n".join(["[about]", *about]) if about else _ABOUT)
     heading = _COHORT_HEADINGS[study.plan.disclosure]
     return "\n\n".join([*blocks, "\n".join([heading, *cohorts])]) + "\n"
+
+
+def _left_out_lines(left_out: Mapping[str, str]) -> list[str]:
+    lines = []
+    for name, why in list(left_out.items())[:_LEFT_OUT_NAMED_MAX]:
+        lines += _comment(f"Left out {name[:_LINE_CHARACTERS_MAX]!r}: {why}")
+    if len(left_out) > _LEFT_OUT_NAMED_MAX:
+        lines += _comment(f"Further columns that are left out: {len(left_out) - _LEFT_OUT_NAMED_MAX:,}")
+    return lines
 
 
 def _head(study: StudyFile) -> str:

@@ -54,6 +54,11 @@ class SeriesOptions:
     naive: str | None = None
     smallest_unit: float | None = None
 
+    @property
+    def needed(self) -> tuple[str, ...]:
+        """The inputs that these options name."""
+        return tuple(filter(None, (self.time, *self.known)))
+
     def resolved(self, column_named: Callable[[str], str], label: str, event: str | None) -> SeriesOptions:
         """Validate the options, and spell their columns as the data does. Raises `JobDraftError`."""
         given = {"--known": self.known or None, "--naive": self.naive, "--smallest-unit": self.smallest_unit}

@@ -44,6 +44,8 @@ class SeriesPlan:
     declared: SeriesOptions = field(default_factory=SeriesOptions)
     """The recipe's `group`, `time` and `horizon`."""
     history: History | None = None
+    limit_notes: tuple[str, ...] = ()
+    """What the draft gives up to stay within the limits of a recipe."""
 
 
 def plan_series(log: Log, label: Input, inputs: Sequence[Input], *, is_private: bool, unit: str | None) -> SeriesPlan:
@@ -175,7 +177,7 @@ def _with_history(
     inputs = tuple(_time_input(one, cadence, plan) if one.name == options.time else one for one in plan.inputs)
     inputs = _with_some_input(inputs, options)
     if options.horizon is not None:
-        inputs = within_column_limit(inputs, INPUTS_MAX - LABEL_FEATURES_MAX)
+        inputs = within_column_limit(inputs, INPUTS_MAX - LABEL_FEATURES_MAX, options.needed)
     taken = {column.name: column for column in inputs if column.is_taken}
     measured = _measured(inputs, options)
     sources = [name for name in varying if name in measured and taken[name].kind == "numeric"]

@@ -74,7 +74,7 @@ def test_the_commented_weights_are_valid(tmp_path, labels, setting):
 
 
 @pytest.mark.tier("ci")
-@pytest.mark.parametrize(("name", "listed"), [("s{}", 255), ("a very long name " * 5 + "{}", 127)])
+@pytest.mark.parametrize(("name", "listed"), [("s{}", 255), ("a very long name " * 7 + "{}", 128)])
 def test_a_column_with_many_categories_lists_the_most_common_that_fit(tmp_path, name, listed):
     stores = [name.format(number) for number in range(300) for _ in range(10 + (number >= 300 - listed))]
     path = table(tmp_path, store=stores, ill=[at % 2 for at in range(len(stores))])
