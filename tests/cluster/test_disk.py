@@ -1,5 +1,6 @@
 """A disk that is full under a running daemon: it says so, ends, and goes on where it was when there is room again."""
 
+import asyncio
 import resource
 import subprocess
 import sys
@@ -81,7 +82,7 @@ def test_a_replica_that_cannot_be_deleted_is_logged_and_the_daemon_keeps_running
     (copy / "00000001.part" / "in the way").mkdir(parents=True)
     (copy / "00000001.chunks").write_bytes(bytes(32))
     try:
-        site.launch("ada")
+        asyncio.run(site.start())
         tools.wait_for(lambda: "deleting the copy of version 1 of bob/rows" in site.logs()["ada"], "the error")
         assert tools.lepton_json("--dir", site.folder("ada"), "status")["org"] == "ada"
         assert site.end("ada") == 0

@@ -22,6 +22,12 @@ def said(report, area, severity):
     return [found["says"] for found in report["findings"] if (found["area"], found["severity"]) == (area, severity)]
 
 
+def is_blocked(status):
+    """A round has timed out, and neither this member nor bob reports a link to the other two."""
+    reachable = [peer["org"] for peer in status["peers"] if peer["connected"] or peer["linked_with"]]
+    return status["round"] >= 1 and reachable == ["bob"]
+
+
 async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, tools):
     site = tools.Site(tmp_path / "net", ["ada", "bob", "cid", "dot"])
     site.found("doctor")
@@ -42,7 +48,7 @@ async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, to
         site.kill("dot")
         async with site.client("ada") as client:
             await client.submit("sharing", "register", encode(Register("second", Digest(b"2" * 32))), wait_s=None)
-        await site.until(lambda ss: ss["ada"]["round"] >= 1, "a round without quorum", 60, orgs=["ada"])
+        await site.until(lambda ss: is_blocked(ss["ada"]), "a round without quorum", 60, orgs=["ada"])
         blocked_code, blocked = doctor(tools, site.folder("ada"))
         shown_blocked = tools.lepton("--dir", site.folder("ada"), "status").stdout
     finally:

@@ -1,6 +1,5 @@
 """Rare days on live daemons: a wiped folder, an operator who recovers a member, a halt, a member that runs twice."""
 
-import asyncio
 import re
 import shutil
 
@@ -40,7 +39,7 @@ async def test_a_wiped_folder_rejoins_by_itself_and_a_halt_stops_all_at_one_bloc
         await site.start()
         for number in range(4):
             assert (await write(site, "ada", f"before-{number}")).accepted
-        await site.same_head()
+        tip = (await site.same_head())["ada"]["height"]
 
         # More than a third falls, one of them loses everything but keys, card and genesis: only they are started.
         kept = {org: site.pid(org) for org in ("ada", "bob")}
@@ -48,26 +47,29 @@ async def test_a_wiped_folder_rejoins_by_itself_and_a_halt_stops_all_at_one_bloc
         site.kill("dot")
         wipe(site.folder("dot"))
         refusal = tools.raised("--dir", site.folder("dot"), "network", "install", site.root / "genesis.json")
-        for org in ("cid", "dot"):
-            site.launch(org)
-        silent = (await site.until(lambda ss: ss["dot"]["silent_until"], "dot to know its silence", WAIT_S))["dot"]
+        # A silent member asks for the blocks that end its silence. Without cid, there is no quorum for them.
+        site.launch("dot")
+        silent = await site.until(lambda ss: ss["dot"]["silent_until"], "dot to know its silence", WAIT_S, ["dot"])
+        site.launch("cid")
         refused = tools.refused("--dir", site.folder("ada"), "recover", "--yes")
+        await site.linked("cid")
         outcomes = [await write(site, org, f"after-{n}") for n, org in enumerate(("ada", "bob", "cid", "ada", "bob"))]
         await site.same_head()
+        running = {org: site.pid(org) for org in kept}
         site.kill("ada")
         needed = await write(site, "dot", "needed")
         site.launch("ada")
-        await site.same_head()
+        head = (await site.same_head())["ada"]["height"]
 
-        head = (await site.statuses())["ada"]["height"]
         halts = [tools.lepton_json("--dir", site.folder("ada"), "halt-at", head + 2)["halt_at"]]
         for org in ("bob", "cid", "dot"):
             async with site.client(org) as client:
                 halts.append((await client.halt(head + 2))["halt_at"])
         late = tools.refused("--dir", site.folder("ada"), "halt-at", head)
-        for number in range(3):
-            await write(site, "bob", f"halting-{number}", wait_s=None)
-            await asyncio.sleep(0.3)
+        for height in (head + 1, head + 2):
+            await write(site, "bob", f"halting-{height}", wait_s=None)
+            await site.catch("bob", lambda status, height=height: status["height"] >= height, "a block", WAIT_S)
+        await write(site, "bob", "halted", wait_s=None)
         stood = await site.until(lambda ss: all(s["halted"] for s in ss.values()), "all to halt", WAIT_S)
         site.kill("cid")
         site.launch("cid")
@@ -84,11 +86,12 @@ async def test_a_wiped_folder_rejoins_by_itself_and_a_halt_stops_all_at_one_bloc
         site.stop()
 
     assert "already belongs to a network" in refusal
-    assert "the vote log was lost" in silent["silent_because"]
-    assert silent["silent_until"] == silent["height"] + 3
+    assert "the vote log was lost" in silent["dot"]["silent_because"]
+    assert (silent["dot"]["height"], silent["dot"]["silent_until"]) == (tip, tip + 3)
     assert "already allowed to vote" in refused
     assert all(outcome.accepted for outcome in outcomes)
-    assert {org: pid for org, pid in kept.items() if pid is None} == {}
+    assert None not in kept.values()
+    assert running == kept
     assert needed.accepted
     assert halts == [head + 2] * 4
     assert "is already at height" in late
@@ -141,7 +144,7 @@ async def test_where_three_need_each_other_the_operator_recovers_and_the_ledger_
 
 
 async def test_a_member_that_runs_twice_is_named_on_the_ledger_and_suspended(tmp_path, tools):
-    # The second member proposes the first block.
+    # The second member proposes the first block, and the third has the first turn to report a fault in it.
     orgs = ["ada", "dot", "eve", "fay"]
     site = tools.Site(tmp_path / "net", orgs)
     site.found("twice", QUICK)
@@ -155,16 +158,23 @@ async def test_a_member_that_runs_twice_is_named_on_the_ledger_and_suspended(tmp
         with site.reading("ada") as reader:
             return {fault.first.org for fault in faults(view(reader, evidence.NAME))}
 
+    def has_seen_first_round(statuses):
+        """A member's round change follows its proposal on the same link."""
+        return statuses["eve"]["pending"] == 1 and statuses["eve"]["agreement"]["rounds"].get("dot")
+
     try:
         # Without a quorum there is no block, in which one twin could notice the other and fall silent.
-        site.launch("ada")
-        for name, doubled in (("original", site), ("copy", copy)):
-            doubled.launch("dot")
-            await doubled.until(lambda ss: ss["dot"]["peers"][0]["connected"], "a link to ada", WAIT_S, ["dot"])
-            await write(doubled, "dot", name, wait_s=None)
-            await doubled.until(lambda ss: ss["dot"]["round"] > 0, "its proposal to time out", WAIT_S, ["dot"])
-            doubled.end("dot")
         site.launch("eve")
+        site.launch("dot")
+        await site.until(lambda ss: ss["dot"]["peers"][1]["connected"], "a link to eve", WAIT_S, ["dot"])
+        await write(site, "dot", "original", wait_s=None)
+        await site.until(has_seen_first_round, "the original's proposal to time out", WAIT_S, ["eve"])
+        site.end("dot")
+        # The copy gets the pending transaction from eve, and proposes it in a block with a later time.
+        copy.launch("dot")
+        await site.until(lambda ss: ss["eve"]["pending"] == 2, "eve to submit the evidence", WAIT_S, ["eve"])
+        copy.end("dot")
+        site.launch("ada")
         site.launch("fay")
         await site.until(lambda _: named(), "the evidence", WAIT_S, ["ada", "eve", "fay"])
         found = named()
