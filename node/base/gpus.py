@@ -3,6 +3,7 @@
 import errno
 import os
 import re
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -15,6 +16,8 @@ _UUID: Final = re.compile(r"GPU-[0-9a-f-]+")
 """The driver shows question marks until it has initialized the GPU."""
 _DENIED: Final = (errno.EPERM, errno.EACCES, errno.ENXIO)
 """Any other error may pass, and must not renumber the GPUs."""
+_OTHER_DRIVERS: Final = ("dev/kfd", "dev/dxg", "dev/nvmap")
+"""The device files of ROCm, WSL and Jetson."""
 _MIG_ADMINISTRATION: Final = ("nvidia-cap1", "nvidia-cap2")
 """The capabilities to configure and to monitor all MIG instances."""
 
@@ -87,6 +90,11 @@ def visible_gpus(environment: Mapping[str, str] = os.environ, root: Path = _ROOT
 def has_nvidia_gpu(root: Path = _ROOT) -> bool:
     """Whether the machine has an NVIDIA GPU, even one that this process cannot use."""
     return bool(_card_files(root)) or any(root.glob("proc/driver/nvidia/gpus/*"))
+
+
+def may_have_gpu(root: Path = _ROOT) -> bool:
+    """False only if PyTorch would certainly find none."""
+    return sys.platform != "linux" or has_nvidia_gpu(root) or any((root / name).exists() for name in _OTHER_DRIVERS)
 
 
 def missing_device_files(root: Path = _ROOT) -> list[str]:

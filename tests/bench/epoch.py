@@ -57,7 +57,7 @@ def median_seconds() -> dict[str, float]:
     from node.base.types import OrgId
     from node.learning.data.examples import read_rows
     from node.learning.data.features import statistics_of, training_data
-    from node.learning.program.loader import build
+    from node.learning.program.modules import build
     from node.learning.spec.job import JobSpec
     from node.learning.spec.recipe import FILES_VARIABLE
     from node.learning.spec.statistics import combine

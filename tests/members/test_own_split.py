@@ -15,7 +15,7 @@ PROGRAM = """
 import os
 from torch import nn
 from node.learning.data.rows import PARTITION_VARIABLE
-from node.learning.data.datasets import Placeholders
+from node.learning.data.selection import Placeholders
 
 def build_model(config):
     return nn.Linear(1, 1)

@@ -6,6 +6,7 @@ import torch
 
 from node.base import gpu_probe
 from node.base.gpus import VISIBLE_VARIABLE, Gpu
+from node.learning.script import devices as script_devices
 
 NO_KERNEL_IMAGE = "CUDA error: no kernel image is available for execution on the device"
 WORKING = "from unittest.mock import Mock\nones = Mock()"
@@ -22,5 +23,6 @@ def install_gpu(monkeypatch, folder, module):
         monkeypatch.setenv(name, "")
         monkeypatch.delenv(name)
     monkeypatch.setattr(gpu_probe, "visible_gpus", lambda: [Gpu("0", None)])
+    monkeypatch.setattr(script_devices, "may_have_gpu", lambda: True)
     monkeypatch.setattr(torch.backends.cuda, "is_built", lambda: True)
     monkeypatch.setattr(torch.cuda, "is_available", lambda: os.environ.get(VISIBLE_VARIABLE) != "")

@@ -76,7 +76,7 @@ def export_state_dict(
     session: Session, path: Path, out: Path, environment: Path | str, data: Path | None = None
 ) -> bool:
     """Export the tensors. Returns False, and writes nothing, if a training script needs data to build its model."""
-    # Imported lazily: the daemon and other calls must not load torch.
+    # Imported lazily: the daemon and other calls must not load pyarrow.
     from node.learning.backends import export_model
     from node.learning.worker import one_shot
 
@@ -110,7 +110,7 @@ def require_export_options(out: Path, *, trained_only: bool, peft: bool, all_fil
 
 def export_trained(session: Session, path: Path, out: Path) -> None:
     """Export only the trained tensors, without running the job's program."""
-    # Imported lazily: the daemon and other calls must not load torch.
+    # Imported lazily: the daemon and other calls must not load pyarrow.
     from node.learning.backends.trained_export import trained_state
 
     content, _ = _read_for_export(path, out)
@@ -121,7 +121,7 @@ def export_trained(session: Session, path: Path, out: Path) -> None:
 
 def export_peft(session: Session, path: Path, out: Path) -> None:
     """Write a folder for `PeftModel.from_pretrained`, without running the job's program."""
-    # Imported lazily: the daemon and other calls must not load torch.
+    # Imported lazily: the daemon and other calls must not load pyarrow.
     from node.learning.backends.trained_export import peft_files
     from node.learning.export.totals import export_totals
     from node.learning.script.peft_adapter import WEIGHTS_FILE
@@ -151,7 +151,7 @@ def _checked_layers(content: Buffer, local: bytes | None) -> list[str]:
 
 
 def _write_state(session: Session, path: Path, content: Buffer, findings: list[str], state: bytes, out: Path) -> None:
-    from node.learning.export.state_dict import to_torch_format
+    from node.learning.export.torch_format import to_torch_format
     from node.learning.export.totals import export_totals
 
     for finding in findings:

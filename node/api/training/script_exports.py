@@ -16,8 +16,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-import torch
-
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.training.model_files import excluded_tensors, local_buffers, local_tensors, read_model_file
@@ -103,9 +101,14 @@ def _is_model_file(file: Path) -> bool:
             # Scripts also give this suffix to joblib's pickles, which may be compressed.
             return start.startswith(_TOKENIZER_STARTS)
         return not start.startswith(_PICKLE_START)
+    if not may_have_weights(file.name):
+        return False
+    # Imported here, because only PyTorch can tell what its own loader would run.
+    import torch
+
     try:
         # This lists a pickle's imports without running it.
-        return may_have_weights(file.name) and not torch.serialization.get_unsafe_globals_in_checkpoint(file)
+        return not torch.serialization.get_unsafe_globals_in_checkpoint(file)
     except Exception:
         # A malformed archive can raise anything.
         return False

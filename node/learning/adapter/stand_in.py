@@ -1,22 +1,17 @@
 """A module that only holds tensors, so that Lepton averages them like any program's."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 import torch
 from torch import nn
 
 
 class StandIn(nn.Module):
-    """Stands in for a model that the user's own loop builds and trains."""
+    """Stands in for a model that a Flower app builds and trains."""
 
     stays_on_cpu = True
-    only_holds_tensors = True
-    instance_variances: Sequence[str] = ()
-    """The buffers that belong to InstanceNorm layers in the real model."""
     batchnorm_progress: Mapping[str, float]
     """The progress of the real model's BatchNorm layers in a round, until `training.batchnorm` takes it."""
-    has_finite_outputs: bool
-    """What the real model did in an evaluation, until `training.validation` takes it."""
 
     def add_tensor(self, name: str, value: torch.Tensor, *, is_parameter: bool) -> None:
         """Register a tensor under its dotted name."""

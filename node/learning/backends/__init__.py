@@ -1,6 +1,6 @@
 """One `Backend` for each way to compute a model. Start with `interface`.
 
-A backend is imported on first use, so a process that handles only trees never loads torch.
+A backend is imported on first use, so a process that handles only trees or scripts never loads torch.
 """
 
 from importlib import import_module

@@ -298,6 +298,10 @@ class Backend[Data](ABC):
         """Return the recipe and a new start file if its model needs one, otherwise the unchanged recipe and b""."""
         return recipe, b""
 
+    def build_start(self, recipe: Recipe, version: StartVersion) -> bytes:
+        """The start file for the proposal of a program."""
+        raise LearnerError("Only a program has a start file.")
+
     def own_rounds(self, recipe: Recipe) -> int | None:
         """The number of rounds, if the recipe has it."""
         return None
@@ -312,3 +316,8 @@ class Backend[Data](ABC):
         model = self.fit_local(job)
         job.progress(job.rounds)
         return DryRun(model, job.splits[0][0].count, (time.monotonic() - started_s) / job.rounds, model[0].length)
+
+
+def one_process_note(workers: int, reason: str) -> str:
+    """Tells the operator who approves a job that it will not use the member's `workers`."""
+    return f"this job trains in one process despite workers = {workers}, because {reason}"

@@ -27,9 +27,9 @@ from node.learning.data.streaming import StreamedRows
 from node.learning.data.streams import SHUFFLED_STREAM
 from node.learning.export.state_dict import write_state_dict
 from node.learning.metrics.labelled import LabelledOutputs
+from node.learning.program.catalog import needs_secret_seeds
 from node.learning.program.devices import describe_device, preferred_device
 from node.learning.program.errors import ProgramError
-from node.learning.program.seeding import needs_secret_seeds
 from node.learning.program.table_findings import table_findings
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
@@ -40,7 +40,7 @@ from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.training.local import train_rounds
 from node.learning.training.model import check_private_program, predict_each, train
 from node.learning.training.parallel import join
-from node.learning.training.start_model import with_start_file
+from node.learning.training.start_model import build_start_file, with_start_file
 from node.learning.training.validation import evaluate_network, network_outputs
 
 
@@ -162,6 +162,9 @@ class NetworkBackend(Backend[NetworkData]):
 
     def with_start(self, recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSION) -> tuple[Recipe, bytes]:
         return with_start_file(recipe, version)
+
+    def build_start(self, recipe: Recipe, version: StartVersion) -> bytes:
+        return build_start_file(recipe, version, is_proposal=True)
 
     def fit_local(self, job: LocalJob) -> Model:
         ((rows, _),) = job.splits

@@ -18,6 +18,7 @@ from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.ranges import outside_recipe
 from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows
+from node.learning.script.scoring_findings import scoring_findings
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing
@@ -114,9 +115,6 @@ def _notes(recipe: Recipe, rows: Rows, scored: Rows) -> list[str]:
         unused = rows.count - scored.count
         notes.append(Message.finding("examples-not-scored", template, scored=scored.count, unused=unused))
     if recipe.family.is_resident:
-        # Imported lazily: loads torch.
-        from node.learning.script.scoring_findings import scoring_findings
-
         notes += scoring_findings(source)
     # With fewer examples in all, the approval stops for that.
     if recipe.is_classification and scored.labels is not None and scored.count >= REPORTED_ROWS_MIN:

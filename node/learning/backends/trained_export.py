@@ -4,22 +4,22 @@ import json
 from collections.abc import Callable
 from typing import Final
 
-import torch
+import numpy as np
 
 from node.base.buffers.views import Buffer
 from node.base.findings.acceptance import require_accepted
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.sandbox.output import printable
-from node.learning.program.loader import decode_tensor, format_names
+from node.learning.program.loader import format_names
+from node.learning.program.stored_tensors import decode_arrays, decode_tensor, stored_arrays
 from node.learning.script.layout import Layout, uncompiled
 from node.learning.script.peft_adapter import CONFIG_FILE, WEIGHTS_FILE, Adapter
-from node.learning.spec.modelfile import open_model
+from node.learning.spec.modelfile import Floats32, open_model
 from node.learning.spec.models import Program
-from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.shared_tables import exported_layers_findings
-from node.learning.training.flat_vector import tensors_of
-from node.learning.training.state_file import decode_state, encode_state
+from node.learning.training.tensor_file import STATE_METADATA, RawTensor, gather_raw, read_raw
 
 _INSTEAD: Final = "Export with --trained-only instead, and pass that file to load_state_dict with strict=False."
 
@@ -29,7 +29,7 @@ def trained_state(file: Buffer, local: bytes | None) -> bytes:
 
     Raises `LearnerError`.
     """
-    return encode_state({uncompiled(name): value for name, value in _trained_tensors(file, local).items()})
+    return _encode({uncompiled(name): value for name, value in _trained_tensors(file, local).items()})
 
 
 def peft_files(file: Buffer, local: bytes | None, note: Callable[[str], None]) -> dict[str, bytes]:
@@ -58,10 +58,7 @@ def peft_files(file: Buffer, local: bytes | None, note: Callable[[str], None]) -
             f"that trained this model. {_INSTEAD}"
         )
     findings = exported_layers_findings([name for name in layout.excluded if name in saved])
-    # A buffer of zeros, such as BART's `final_logits_bias`, has learned nothing.
-    others = [
-        name for name, value in tensors.items() if name not in saved and value.is_floating_point() and value.any()
-    ]
+    others = [name for name, value in tensors.items() if name not in saved and _has_learned(value)]
     if others:
         template = "the adapter would lack {tensors}, which training may have changed. --trained-only exports them too"
         findings.append(Message.finding("adapter-lacks-tensors", template, tensors=_names(others)))
@@ -69,22 +66,43 @@ def peft_files(file: Buffer, local: bytes | None, note: Callable[[str], None]) -
     for finding in findings:
         note(finding)
     weights = {uncompiled(key): tensors[name] for key, name in adapter.tensors.items() if name is not None}
-    return {WEIGHTS_FILE: encode_state(weights), CONFIG_FILE: json.dumps(adapter.config, indent=2).encode()}
+    return {WEIGHTS_FILE: _encode(weights), CONFIG_FILE: json.dumps(adapter.config, indent=2).encode()}
 
 
-def _trained_tensors(file: Buffer, local: bytes | None) -> dict[str, torch.Tensor]:
+def _trained_tensors(file: Buffer, local: bytes | None) -> dict[str, RawTensor]:
     preprocessing_json, parameters = open_model(memoryview(file))
-    stored = tensors_of(read_preprocessing(preprocessing_json), parameters)
-    tensors = dict(decode_tensor(name, value) for name, value in stored.items())
+    arrays = _decoded(read_preprocessing(preprocessing_json), parameters)
+    tensors = {name: RawTensor.of(values) for name, values in arrays.items()}
     if not local or (source := _script_source(file)) is None:
         return tensors
     try:
-        own = decode_state(local)
+        own = read_raw(local)
     except ValueError as error:
         raise LearnerError(f"This member's excluded layers are damaged: {error!s:.200}.") from error
     layout = Layout.in_source(source)
     names = (*layout.excluded, *layout.unaveraged)
-    return tensors | {name: own[name] for name in names if isinstance(own.get(name), torch.Tensor)}
+    return tensors | {name: own[name] for name in names if name in own}
+
+
+def _decoded(preprocessing: Preprocessing, parameters: Buffer) -> dict[str, Floats32]:
+    """Libraries round a variance differently, so use the one with which the job's worker loads the model."""
+    if preprocessing.recipe.family.is_resident:
+        return decode_arrays(stored_arrays(preprocessing, parameters))
+    import torch
+
+    from node.learning.training.flat_vector import tensors_of
+
+    decoded = [decode_tensor(name, value, torch) for name, value in tensors_of(preprocessing, parameters).items()]
+    return {name: value.numpy() for name, value in decoded}
+
+
+def _has_learned(tensor: RawTensor) -> bool:
+    """A buffer of zeros, such as BART's `final_logits_bias`, has learned nothing."""
+    return tensor.dtype.startswith(("F", "BF")) and bool(np.frombuffer(tensor.data, np.uint8).any())
+
+
+def _encode(tensors: dict[str, RawTensor]) -> bytes:
+    return bytes(gather_raw(tensors, STATE_METADATA))
 
 
 def _script_source(file: Buffer) -> str | None:

@@ -15,7 +15,8 @@ from node.learning.data.collation import numeric_array
 from node.learning.data.datasets import Examples
 from node.learning.data.scan import split_batch
 from node.learning.program.errors import ProgramError
-from node.learning.program.loader import build, program_function, wrap_program_errors
+from node.learning.program.loader import program_function, wrap_program_errors
+from node.learning.program.modules import build
 from node.learning.spec.recipe import Recipe
 
 _PROBE_ROWS_MAX: Final = 8

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any
+from typing import Any, Self
 
 import numpy as np
 import torch
@@ -13,6 +13,7 @@ from node.learning.data.arrays import Indices
 from node.learning.data.collation import collate, collate_stacked, numeric_array, tensors_in
 from node.learning.data.dataloader import IndexedLoader, Lookup, TrainingLoader
 from node.learning.data.sampling import Batching, Sampling
+from node.learning.data.selection import Selection
 from node.learning.data.streams import Stream
 from node.learning.data.target_scaling import TargetScaling
 from node.learning.program.errors import ProgramError
@@ -41,33 +42,14 @@ class Pairs(Dataset[tuple[Any, Any]]):
         return tuple(torch.as_tensor(part[indices]) for part in self._parts)
 
 
-class Placeholders(Dataset[int]):
-    """Stands for the examples of a program that reads and splits its data itself. Each is a distinct integer."""
-
-    def __init__(self, training: int, validation: int, first: int) -> None:
-        self.training_values = range(first, first + training)
-        self.validation_values = range(first + training, first + training + validation)
-
-    def __len__(self) -> int:
-        return len(self.training_values) + len(self.validation_values)
-
-    def __getitem__(self, index: int) -> int:
-        return self.training_values.start + index
-
-
 @dataclass(frozen=True, slots=True, eq=False)
-class Examples:
-    """Some of a data set's examples. Indexing selects a subset without reading anything."""
+class Examples(Selection):
+    """A selection whose examples Lepton reads, from a map-style `Dataset` or a `Stream`."""
 
-    dataset: Any
-    """A map-style `Dataset`, or a `Stream`."""
-    indices: Indices
     collate: Callable[[Any], Any] | None = None
     """The program's own collate function, which may reorder and drop examples."""
     loader_options: Mapping[str, Any] = field(default_factory=dict)
     """Options for worker processes, if `load_data` returned a `DataLoader` that has them."""
-    groups: Sequence[bytes] | None = None
-    """For each example of `dataset`, the id that decides its side of the validation split."""
     digest: bytes = b""
     """A hash of the contents, which other members cannot predict."""
     scaling: TargetScaling | None = None
@@ -80,36 +62,17 @@ class Examples:
     """Whether the program's functions get targets of shape (rows, 1), as the data set has them."""
     is_mixed: bool = False
     """Whether `collate` alters the examples of a batch. Outside of training, it then gets one at a time."""
-    class_mismatch: str | None = None
-    """Why the targets do not mean the job's classes, if the data set says so."""
 
-    def __len__(self) -> int:
-        return len(self.indices)
-
-    def __getitem__(self, selection: Any) -> Examples:
-        return replace(self, indices=self.indices[selection])
-
-    def followed_by(self, others: Sequence[Examples]) -> Examples:
+    def followed_by(self, others: Sequence[Self]) -> Selection:
         """See `concatenate`."""
         return concatenate([self, *others])
 
-    def own_split(self) -> np.ndarray[Any, np.dtype[np.bool_]] | None:
-        """A mask of the validation examples, if the program splits its data itself."""
-        return self.indices >= len(self.dataset.training_values) if isinstance(self.dataset, Placeholders) else None
-
-    def group_ids(self) -> Iterator[bytes]:
-        """Each example's group id, which is its position unless the program supplies one."""
-        for index in self.indices.tolist():
-            yield str(index).encode() if self.groups is None else self.groups[index]
-
     @property
     def is_stream(self) -> bool:
-        """Whether the examples can only be read in the data set's own order."""
         return isinstance(self.dataset, Stream)
 
     @property
     def has_own_collate(self) -> bool:
-        """Whether a batch's rows may differ from its examples in order or number."""
         return self.collate not in (None, collate_stacked)
 
     @property

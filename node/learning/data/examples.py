@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from node.learning.data import table
+from node.learning.data.program_rows import read_program_rows
 from node.learning.data.rows import Rows
 from node.learning.data.undeclared import merge_undeclared
 from node.learning.program.errors import ProgramError
@@ -28,9 +29,6 @@ def read_rows(
         # Arrow's allocator would keep the memory that held the file's text, which NumPy and torch cannot reuse.
         pa.default_memory_pool().release_unused()
         return rows
-    # Imported here, because only programs need torch.
-    from node.learning.data.program_rows import read_program_rows
-
     return replace(read_program_rows(recipe, path, labelled=labelled), read_as=tuple(read_as))
 
 

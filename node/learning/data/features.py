@@ -6,7 +6,7 @@ entirely empty column can therefore train without affecting the weights for that
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 import numpy as np
 
@@ -97,10 +97,11 @@ def features_of(preprocessing: Preprocessing, rows: Rows) -> "Matrix | Examples"
     Examples from `load_data` are not read. They only get the scaling for their regression targets.
     """
     if rows.examples is not None:
+        examples = cast("Examples", rows.examples)
         if not isinstance(label := preprocessing.recipe.label, Numeric):
-            return rows.examples
+            return examples
         target, limit = preprocessing.numeric[label.name], _target_limit(preprocessing.recipe)
-        return replace(rows.examples, scaling=TargetScaling(target.mean, target.scale, -limit, limit))
+        return replace(examples, scaling=TargetScaling(target.mean, target.scale, -limit, limit))
     return _encode(preprocessing, rows)
 
 

@@ -7,7 +7,7 @@ evaluated an earlier model.
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
 
@@ -20,10 +20,7 @@ from node.learning.data.split import deal, periods, quarter
 from node.learning.data.survival import times_and_events
 from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.split_rule import ByGroup, ByTime, split_rule
-
-HOLDOUT_DIVISOR: Final = 5
-"""A fifth of the rows is held out."""
+from node.learning.spec.split_rule import HOLDOUT_DIVISOR, ByGroup, ByTime, split_rule
 
 
 class Splitter:

@@ -14,11 +14,12 @@ from node.learning.data.batch_format import expects_stacked_tuples, gets_targets
 from node.learning.data.class_names import class_mismatch
 from node.learning.data.collation import collate_stacked
 from node.learning.data.dataloader import TrainingLoader, lookup_of, training_options, worker_options
-from node.learning.data.datasets import Examples, Pairs, Placeholders, combiner, set_training
+from node.learning.data.datasets import Examples, Pairs, combiner, set_training
 from node.learning.data.mixing import alters_examples
 from node.learning.data.rows import Rows
 from node.learning.data.sampling import Sampling
 from node.learning.data.scan import scan
+from node.learning.data.selection import Placeholders
 from node.learning.data.streams import SHUFFLED_STREAM, Stream, Survey, survey
 from node.learning.data.usage_notes import usage_notes
 from node.learning.program.errors import ProgramError
@@ -32,9 +33,6 @@ def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
     loaded, examples = _load(recipe, path, labelled=labelled)
     if not len(examples):
         raise ProgramError("load_data returned no examples.")
-    if recipe.family.is_resident and isinstance(loaded, Placeholders):
-        notes = tuple(usage_notes(recipe, loaded, examples))
-        return Rows(len(examples), {}, {}, None, notes, examples=examples)
     if not isinstance(loaded, DataLoader) and expects_stacked_tuples(recipe, examples):
         examples = replace(examples, collate=collate_stacked)
     if not labelled:
@@ -46,7 +44,7 @@ def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
         examples = replace(examples, groups=groups)
     rows = scan(recipe, examples)
     kept = rows.examples
-    assert kept is not None, "the scan keeps them"
+    assert isinstance(kept, Examples), "the scan keeps them"
     if rows.labels is not None and recipe.is_classification:
         kept = replace(kept, class_mismatch=class_mismatch(recipe.classes or ("0", "1"), loaded))
     if kept.has_column_targets and rows.labels is not None:
@@ -122,8 +120,9 @@ def _examples(recipe: Recipe, loaded: Any) -> Examples:
             "load_data must return a Dataset with a length, a DataLoader, a list of examples or a pair "
             f"(inputs, targets), got {type(dataset).__name__}."
         )
-    is_own_split = isinstance(loaded, Placeholders) and not recipe.held_out
-    examples = Examples(dataset, np.arange(len(loaded.training_values) if is_own_split else len(dataset)))
+    examples = Examples(dataset, np.arange(len(dataset)))
+    if isinstance(loaded, Placeholders):
+        examples = Examples(dataset, loaded.used_indices(holds_out=bool(recipe.held_out)))
     if isinstance(loaded, DataLoader):
         examples = _with_loader(recipe, loaded, examples)
     return replace(examples, collate=_collate_of(recipe, loaded))
@@ -192,7 +191,7 @@ def _streamed_examples(recipe: Recipe, loaded: Any, *, labelled: bool) -> Exampl
     stream = Stream(dataset, combine, reference, identity, has_classes=recipe.is_classification, shuffles=shuffles)
     groups = _Contents(reference.contents) if identity == "content" else None
     own = TrainingLoader(sampling, training_options(loader))
-    return Examples(stream, np.arange(len(stream)), collate, options, groups, lookup=lookup, loader=own)
+    return Examples(stream, np.arange(len(stream)), collate, options, groups=groups, lookup=lookup, loader=own)
 
 
 def _pairs(inputs: Any, targets: Any) -> Pairs:

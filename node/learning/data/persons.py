@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -19,15 +19,12 @@ from node.base.ml.ports import LearnerError
 from node.base.read_hints import zeroed_counts
 from node.learning.data.arrays import Indices, Mask
 from node.learning.data.rows import Rows
+from node.learning.data.selection import Selection
 from node.learning.data.table import read_cells
 from node.learning.data.timeline import encode_ids
 from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import Recipe
 from node.tables import PersonColumn, TableError, file_source, find_person_column, parse_read_as
-
-if TYPE_CHECKING:
-    # For annotations only: this module must not load torch.
-    from node.learning.data.datasets import Examples
 from node.tables.persons import EXACT_ID_MAX, canonical_id, unprotected_persons
 
 NO_GROUP_IDS: Final = (
@@ -123,7 +120,7 @@ def _weightless(rows: Rows) -> int:
     return rows.unlabelled + zeroed_counts(rows.read_as)[0]
 
 
-def _group_ids(examples: "Examples") -> pa.Array:
+def _group_ids(examples: Selection) -> pa.Array:
     if examples.groups is None:
         raise ProgramError(NO_GROUP_IDS)
     return pa.array([id_.decode(errors="backslashreplace") for id_ in examples.group_ids()], pa.string())

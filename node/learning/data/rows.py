@@ -2,20 +2,17 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
 
 from node.learning.data.arrays import Codes, Floats, Mask
+from node.learning.data.selection import Selection
 from node.learning.data.timeline import Timeline
 from node.learning.data.undeclared import Undeclared
 from node.learning.spec.columns import Boolean, Categorical, Numeric
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES, categories_of
-
-if TYPE_CHECKING:
-    # For annotations only: this module must not load torch.
-    from node.learning.data.datasets import Examples
 
 PARTITION_VARIABLE: Final = "LEPTON_PARTITION"
 """Environment variable with the member's position among a job's participants, such as 0/4. Unset without a job."""
@@ -40,7 +37,7 @@ class Rows:
     """Notes for the data's owner on how the file was parsed."""
     weights: Floats | None = None
     """Sample weights, if the recipe has a weight column."""
-    examples: "Examples | None" = None
+    examples: Selection | None = None
     """The examples from a program's `load_data`, which replace the columns."""
     undeclared: Mapping[str, Undeclared] = field(default_factory=dict)
     """For each open column, the categories whose codes follow the declared ones."""

@@ -15,7 +15,7 @@ from node.learning.data.datasets import Examples
 from node.learning.data.rows import Rows
 from node.learning.data.streams import Stream
 from node.learning.program.errors import ProgramError
-from node.learning.program.loader import bytes_of
+from node.learning.program.modules import bytes_of
 from node.learning.spec.columns import Numeric
 from node.learning.spec.recipe import WITHOUT_LABEL, Recipe
 

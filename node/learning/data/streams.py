@@ -22,7 +22,7 @@ from node.base.messages import Message
 from node.learning.data.collation import tensors_in
 from node.learning.data.sampling import Batching, Mask, length_of
 from node.learning.program.errors import ProgramError
-from node.learning.program.loader import bytes_of
+from node.learning.program.modules import bytes_of
 
 EXAMPLES_MAX: Final = 2_000_000
 """A stream without a length counts as endless after this many examples."""

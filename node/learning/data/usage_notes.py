@@ -8,7 +8,8 @@ from torch.utils.data import DataLoader, IterableDataset, SequentialSampler
 
 from node.base.messages import Message
 from node.learning.data.batch_format import gets_targets
-from node.learning.data.datasets import Examples, Placeholders
+from node.learning.data.datasets import Examples
+from node.learning.data.selection import Placeholders
 from node.learning.data.streams import SHUFFLED_STREAM, Stream
 from node.learning.program.helpers import HOOK_PARAMETERS
 from node.learning.program.loader import (

@@ -1,16 +1,11 @@
 """Exports a model as a plain PyTorch state dict, which `load_state_dict` accepts without Lepton."""
 
-import io
-
-import torch
-
 from node.base.buffers.views import Buffer
-from node.base.ml.ports import LearnerError
 from node.learning.program.loader import wrap_program_errors
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.training.model import load
-from node.learning.training.state_file import decode_state, encode_state, require_exportable
+from node.learning.training.state_file import encode_state, require_exportable
 
 
 def write_state_dict(file: Buffer) -> bytes:
@@ -24,17 +19,3 @@ def write_state_dict(file: Buffer) -> bytes:
         state = network.state_dict()
     require_exportable(state, len(file))
     return encode_state(state)
-
-
-def to_torch_format(content: bytes) -> bytes:
-    """Convert the result of `write_state_dict` to the format of `torch.save`. Raises `LearnerError`.
-
-    That format is a pickle, so it must be written outside the program's process, which could put code into it.
-    """
-    try:
-        tensors = decode_state(content)
-    except ValueError as error:
-        raise LearnerError(f"The program's process sent an invalid state dict: {error!s:.200}.") from error
-    file = io.BytesIO()
-    torch.save(dict(sorted(tensors.items())), file)
-    return file.getvalue()

@@ -11,6 +11,7 @@ from node.base.buffers.views import Buffer
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.learning.data.batches import inputs_in_order
+from node.learning.data.datasets import Examples
 from node.learning.data.examples import read_rows
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
@@ -72,7 +73,7 @@ def _example(preprocessing: Preprocessing, data: Path | None) -> torch.Tensor:
             "This program uses load_data, so its input shape depends on the data. To export it, add --data FILE."
         )
     examples = read_rows(preprocessing.recipe, data, labelled=False).examples
-    assert examples is not None, "the program read them"
+    assert isinstance(examples, Examples), "the program read them"
     # The first example that `collate` does not drop, twice.
     pairs = (
         inputs_in_order(preprocessing.recipe, examples[[at, at]], torch.device("cpu"), 2) for at in range(len(examples))

@@ -26,8 +26,8 @@ from node.learning.adapter.results import (
     is_offline_error,
     numbers_in,
 )
-from node.learning.data.datasets import Placeholders
 from node.learning.data.rows import PARTITION_VARIABLE
+from node.learning.data.selection import Placeholders
 from node.learning.flower import runtime
 from node.learning.flower.app import (
     APP_FOLDER,

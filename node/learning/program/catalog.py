@@ -9,6 +9,7 @@ from typing import Final
 
 from node.base.catalog import Catalog
 from node.learning.spec.models import Program
+from node.learning.spec.recipe import Recipe
 
 FOLDER = Path(__file__).parent / "builtin"
 
@@ -50,3 +51,8 @@ def is_builtin(program: Program) -> bool:
 def source_to_run(program: Program) -> str:
     """The program's source; for a built-in program, the current one."""
     return TRAINING_PROGRAMS.source_for(program.digest) or program.source
+
+
+def needs_secret_seeds(recipe: Recipe) -> bool:
+    """Whether the job runs custom code, and has not opted out."""
+    return isinstance(recipe.model, Program) and not is_builtin(recipe.model) and not recipe.reproducible

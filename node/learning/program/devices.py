@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 from node.base.gpu_probe import known_kernel_failure, why_kernel_fails
-from node.base.gpus import VISIBLE_VARIABLE, first_gpus, has_nvidia_gpu, missing_device_files
+from node.base.gpus import VISIBLE_VARIABLE, has_nvidia_gpu, missing_device_files
 from node.base.ml.ports import DeviceError
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 
@@ -50,11 +50,6 @@ def requested_device() -> str:
 def uses_cuda() -> bool:
     """Whether ranks train on NVIDIA GPUs."""
     return requested_device() in ("auto", "cuda") and torch.cuda.is_available() and why_kernel_fails() is None
-
-
-def script_gpus(count: int) -> dict[str, str]:
-    """The environment that shows a script at most this many GPUs, and none that Lepton would not use itself."""
-    return {VISIBLE_VARIABLE: first_gpus(count) if uses_cuda() else ""}
 
 
 def why_no_ranks(size: int) -> str | None:

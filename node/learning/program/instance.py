@@ -14,8 +14,9 @@ from torch import nn
 from node.base.messages import Message
 from node.learning.program.devices import place
 from node.learning.program.errors import ProgramError
-from node.learning.program.loader import build, format_names, require_layout, unload_program, variables_of
+from node.learning.program.loader import format_names, unload_program, variables_of
 from node.learning.program.modes import merged_in_forward, overrides_modes, set_mode
+from node.learning.program.modules import build, require_layout
 from node.learning.program.snapshot import Snapshot, constants
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing

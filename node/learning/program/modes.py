@@ -7,7 +7,8 @@ from typing import Any
 import torch
 from torch import nn
 
-from node.learning.program.loader import is_frozen, wrap_program_errors
+from node.learning.program.loader import wrap_program_errors
+from node.learning.program.modules import is_frozen
 from node.learning.spec.recipe import Recipe
 
 

@@ -16,19 +16,13 @@ import torch
 from torch.utils.data import DataLoader, get_worker_info
 
 from node.base.ml.ports import LearnerError
-from node.learning.program.catalog import is_builtin
-from node.learning.spec.models import Program
+from node.learning.program.catalog import needs_secret_seeds
 from node.learning.spec.recipe import Recipe
 
 _SECRET_BYTES: Final = 32
 _TORCH_STATE: Final = slice(3, 3 + 624)
 """The Mersenne Twister's state among the 64-bit words of `torch.get_rng_state()`."""
 _iterate_loader: Final = DataLoader.__iter__
-
-
-def needs_secret_seeds(recipe: Recipe) -> bool:
-    """Whether the job runs custom code, and has not opted out."""
-    return isinstance(recipe.model, Program) and not is_builtin(recipe.model) and not recipe.reproducible
 
 
 def round_secret(recipe: Recipe) -> str | None:
@@ -64,11 +58,6 @@ def seed_secretly() -> None:
             loader.worker_init_fn = own
 
     DataLoader.__iter__ = iterate  # type: ignore[method-assign]
-
-
-def is_seeded_secretly() -> bool:
-    """Whether `seed_secretly` was called after the last `seed_everything`."""
-    return DataLoader.__iter__ is not _iterate_loader
 
 
 def _seed_worker(key: bytes, worker_init_fn: Callable[[int], None] | None, worker_id: int) -> None:

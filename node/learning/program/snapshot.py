@@ -15,7 +15,7 @@ from blake3 import blake3
 from torch import nn
 
 from node.base.sandbox.source import program_modules
-from node.learning.program.loader import averaged_tensors, bytes_of
+from node.learning.program.modules import averaged_tensors, bytes_of
 
 COPIED_BYTES_MAX: Final = 16 << 20
 """Tensors are copied up to this total. The others, and all parameters, are only hashed."""

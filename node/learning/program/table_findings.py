@@ -8,7 +8,8 @@ from torch import nn
 from node.base.sandbox.bundle import files_in
 from node.learning.program.embedding_tables import bare_parameters, embedding_tables, trainable_parameters
 from node.learning.program.errors import ProgramError
-from node.learning.program.loader import build, variables_of
+from node.learning.program.loader import variables_of
+from node.learning.program.modules import build
 from node.learning.spec.families import FLOWER
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
@@ -20,8 +21,7 @@ _MAY_HAVE_TABLES: Final = re.compile(r"Embedding|Parameter\b")
 def table_findings(recipe: Recipe, module: nn.Module | None = None) -> list[str]:
     """The findings for a job whose data is loaded. `module` is the program's, if it has been built."""
     program = recipe.model
-    # A script's model is checked in its own process.
-    if not isinstance(program, Program) or recipe.privacy is not None or recipe.family.is_resident:
+    if not isinstance(program, Program) or recipe.privacy is not None:
         return []
     if recipe.family is FLOWER:
         tables = getattr(variables_of(recipe).get("app"), "tables", [])

@@ -1,10 +1,12 @@
 """Runs a training script that keeps its own loop, and calls `lepton.rounds`.
 
-The script is the main module of a child process of the job's worker, inside the same sandbox:
+The script is the main module of a child process of the job's worker, inside the same sandbox. The worker only
+moves and checks the model, so its modules don't import torch.
 
 | module | process | job |
 |---|---|---|
 | `program` | worker | a program's functions, which forward to the script |
+| `site`, `state`, `devices` | worker | what it keeps between requests, the model as NumPy arrays, and the GPUs |
 | `process` | worker, or the command that drafts | starts the script and sends it requests |
 | `ranks` | worker | does the same for several ranks of a DDP script |
 | `runner` | script | runs the file |
@@ -23,7 +25,7 @@ The script is the main module of a child process of the job's worker, inside the
 | `scoring_findings` | worker | finds why a score may not be the trained model's |
 | `peft_adapter` | script | describes a PEFT adapter, for its export |
 | `export/` | both | lets the script save the job's result |
-| `frozen` | both | compares frozen parameters up to rounding |
+| `frozen`, `sketches` | script, worker | compares frozen parameters up to rounding |
 | `score_check`, `unsaved` | worker, script | tests that a new process repeats the score, and names what it lacks |
 | `strays` | script | finds trained parameters outside the model |
 """

@@ -4,7 +4,7 @@ import os
 import sys
 from typing import Any, Final, overload
 
-from node.base.messages import is_detail
+from node.base.messages import Message, is_detail
 from node.base.ml.ports import LearnerError
 from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE, SIMULATION_VARIABLE
 
@@ -12,6 +12,11 @@ DATA_VARIABLE: Final = "LEPTON_SCRIPT_DATA"
 """The approved data's path. It is set only for a script that Lepton runs."""
 WRAPPED_VARIABLE: Final = "LEPTON_SCRIPT_WRAPPED"
 """A drafted parameter's name. If removing `DataParallel` would lose it, that stays."""
+MODULES_OF_LAST_ROUND: Final = Message.finding(
+    "kept-modules-of-last-round",
+    "the modules in `keep` have the state of the last round that a member trained, even if the best model is from an "
+    "earlier one. To store a module with each round's model, make it a part of the model, and list it in `exclude`.",
+)
 
 _NO_DEFAULT: Final = object()
 

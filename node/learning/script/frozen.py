@@ -15,9 +15,8 @@ import numpy as np
 import torch
 from blake3 import blake3
 
-from node.learning.program.loader import bytes_of, format_names
-from node.learning.script.environment import ScriptError
-from node.learning.script.sketches import Sketch, differing_tensors
+from node.learning.program.modules import bytes_of
+from node.learning.script.sketches import Sketch
 
 TENSORS_MAX: Final = 1_000
 """The sketches of more would take too much of a program's size limit."""
@@ -33,22 +32,6 @@ def encode_sketches(frozen: Mapping[str, torch.Tensor]) -> bytes:
         return b""
     lines = [f"{json.dumps(name)}: {json.dumps(asdict(_sketch(value)))}" for name, value in frozen.items()]
     return ("{\n" + ",\n".join(lines) + "\n}").encode()
-
-
-def require_same_frozen(own: bytes, drafted: bytes) -> None:
-    """Raise `ScriptError` unless the sketches match. Call it if the digests differ. Either may be empty."""
-    which = ""
-    if own and drafted:
-        names = differing_tensors(own, drafted)
-        if not names:
-            return
-        which = f": {format_names(names)}"
-    raise ScriptError(
-        f"The script's frozen parameters differ from those in the drafted job{which}. Load them from a file that is "
-        "given with --file, in the same type at every member. If the script computes them, as PiSSA, OLoRA and LoftQ "
-        "do, the result can depend on the machine: compute them once, and save them in that file. If they depend on "
-        "the data, keep them at each member with `exclude`. Then draft the job again."
-    )
 
 
 def _sketch(parameter: torch.Tensor) -> Sketch:

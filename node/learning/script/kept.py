@@ -34,11 +34,6 @@ ACCOUNTANT_NOT_RESTORED: Final = Message.finding(
     "this member has no saved state for the script's privacy accountant. If it trained earlier rounds of this model, "
     "such as in a job whose files it has since deleted, the script's ε lacks them, and is too small.",
 )
-MODULES_OF_LAST_ROUND: Final = Message.finding(
-    "kept-modules-of-last-round",
-    "the modules in `keep` have the state of the last round that a member trained, even if the best model is from an "
-    "earlier one. To store a module with each round's model, make it a part of the model, and list it in `exclude`.",
-)
 
 
 @runtime_checkable

@@ -85,6 +85,11 @@ class Layout:
         """The name of an averaged tensor's type in `torch`."""
         return (self.parameters.get(name) or self.buffers[name]).partition("[")[0]
 
+    def shape_of(self, name: str) -> tuple[int, ...]:
+        """The shape of an averaged tensor."""
+        text = self.parameters.get(name) or self.buffers[name]
+        return tuple(json.loads(text[text.index("[") :]))
+
     def require_same(self, drafted: Layout, *, is_continued: bool = False) -> None:
         """Raise `ScriptError` unless this member's model has the drafted job's averaged tensors."""
         own, expected = self._shapes(), drafted._shapes()

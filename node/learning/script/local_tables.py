@@ -4,22 +4,12 @@ Their rows are usually persons. In other data, row 7 may be somebody else, or so
 tensors record their data's digest, and the tables start afresh on any other. Layers such as a head carry over.
 """
 
-import json
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
-from pathlib import Path
-from typing import Final
 
 import torch
 from torch import nn
 
-from node.base.sandbox.data_digests import data_digest
-from node.base.sandbox.data_folder import DataFolderError
 from node.learning.program.embedding_tables import bare_parameters
-
-DATA_KEY: Final = "data"
-"""In the metadata of the local tensors."""
-_LENGTH_BYTES: Final = 8
 
 
 class LocalTables:
@@ -46,21 +36,6 @@ class LocalTables:
     def tensors(self, names: Sequence[str]) -> list[torch.Tensor]:
         """Those with these names."""
         return [self._tensors[name] for name in names]
-
-
-def digest_of_data(path: str) -> str:
-    """Empty if the script gets no readable file or folder."""
-    with suppress(OSError, DataFolderError):
-        if path:
-            return data_digest(Path(path))
-    return ""
-
-
-def trained_on(local: bytes) -> str:
-    """The digest of the data of these local tensors. Empty if they don't record it."""
-    length = int.from_bytes(local[:_LENGTH_BYTES], "little")
-    header = json.loads(local[_LENGTH_BYTES : _LENGTH_BYTES + length])
-    return str(header.get("__metadata__", {}).get(DATA_KEY, ""))
 
 
 def _named_tensors(module: nn.Module) -> Iterator[tuple[str, torch.Tensor]]:

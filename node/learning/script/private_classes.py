@@ -1,6 +1,6 @@
-"""The `class_weights` of `lepton.private`."""
+"""The `loss` and the `class_weights` of `lepton.private`."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 import torch
@@ -8,6 +8,8 @@ import torch
 from node.learning.script.environment import ScriptError
 
 _LABEL_KEYS: Final = ("labels", "label")
+
+LossFunction = Callable[[Any, Any], torch.Tensor]
 
 
 class ClassWeights:

@@ -6,7 +6,7 @@ import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import safetensors.torch
 import torch
@@ -19,12 +19,15 @@ from node.base.messages import Message, is_warning, without_label
 from node.learning.program.loader import format_names
 from node.learning.script.environment import ScriptError, in_job, is_evaluation, log_finding
 from node.learning.script.plan import calls
-from node.learning.script.private_training import LossFunction, PrivateTrainer
+from node.learning.script.private_classes import LossFunction
 from node.learning.script.process_group import federated_module, has_process_group
 from node.learning.script.validator import Measurement
 from node.learning.spec.privacy import SCRIPT_STEPS
 from node.learning.spec.privacy_rules import SUMS_NOT_PRIVATE
-from node.learning.training.private import NoisyRound, RoundReport
+from node.learning.training.round_terms import NoisyRound
+
+if TYPE_CHECKING:
+    from node.learning.training.private import RoundReport
 
 MODEL_CHANGED: Final = Message.finding(
     "private-model-changed",
@@ -95,7 +98,7 @@ class _Round:
     is_trial: bool
     """Whether no other member would see a failure."""
     trained: dict[str, torch.Tensor] | None = None
-    report: RoundReport | None = None
+    report: "RoundReport | None" = None
     was_changed: bool = False
     """Whether the script changed the model before it trained."""
 
@@ -106,6 +109,9 @@ class PrivateLoop:
     def __init__(
         self, model: nn.Module, optimizer: Optimizer, dataset: Any, loss: LossFunction, class_weights: Any = None
     ) -> None:
+        # Imported here, because it loads the code for tables, which every other script would wait for.
+        from node.learning.script.private_training import PrivateTrainer
+
         self._model = model
         self._optimizer = optimizer
         self._trainer = PrivateTrainer(model, optimizer, dataset, loss, class_weights)

@@ -1,7 +1,7 @@
 """Trains copies of a script's model and optimizer with the private loop of `training.private`."""
 
 import copy
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -14,13 +14,14 @@ from node.learning.data.collation import collate, to_device
 from node.learning.program.loader import format_names, wrap_program_errors
 from node.learning.program.modes import training_mode
 from node.learning.script.environment import ScriptError
-from node.learning.script.private_classes import ClassWeights
+from node.learning.script.private_classes import ClassWeights, LossFunction
 from node.learning.training.losses import custom_loss
-from node.learning.training.private import NoisyRound, RoundReport, take_steps
+from node.learning.training.private import RoundReport, take_steps
 from node.learning.training.private_checks import PROBE_ROWS, require_independent, require_supported_layers
 from node.learning.training.private_clipping import Clipper
 from node.learning.training.private_gradients import ExampleGradients
 from node.learning.training.private_weights import weights_examples
+from node.learning.training.round_terms import NoisyRound
 
 CHUNK_ROWS_MAX: Final = 256
 """A script has no `batch_rows`, and the activations of thousands of images may not fit in memory."""
@@ -28,8 +29,6 @@ _REMEDY: Final = (
     "Remove the weights from the loss, and pass public ones as lepton.private(..., class_weights=[1, 9]), which apply "
     "after clipping."
 )
-
-LossFunction = Callable[[Any, Any], torch.Tensor]
 
 
 class DatasetBatches:

@@ -1,34 +1,32 @@
-"""The functions of a script's program. Jobs and model files import this module, so its names must stay."""
+"""The functions of a script's program. Jobs and model files import this module, so its names must stay.
+
+It must not import torch.
+"""
 
 import os
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-import safetensors.torch
-import torch
+import numpy as np
+import safetensors.numpy
 
 from node.base.messages import Message
 from node.learning.adapter.results import with_loss
-from node.learning.adapter.stand_in import StandIn
-from node.learning.data.datasets import Placeholders
 from node.learning.data.rows import PARTITION_VARIABLE
-from node.learning.program.devices import script_gpus, uses_cuda, why_no_ranks
+from node.learning.data.selection import Placeholders
 from node.learning.program.errors import NoPredictionsError
 from node.learning.program.loader import format_names
-from node.learning.program.seeding import is_seeded_secretly
 from node.learning.script import torchrun
+from node.learning.script.devices import script_gpus, uses_cuda, why_no_ranks
 from node.learning.script.environment import WRAPPED_VARIABLE, ScriptError, log_finding
 from node.learning.script.export.report import SavedModel, why_no_predictions
-from node.learning.script.export.run import export_files
 from node.learning.script.export.state_dict import stored_state_dict
 from node.learning.script.extra_rounds import probe_warnings, time_limit_warnings
-from node.learning.script.frozen import require_same_frozen
-from node.learning.script.initial import initial_tensors
 from node.learning.script.layout import (
     FROZEN_FILE,
     LAYOUT_FILE,
@@ -37,14 +35,17 @@ from node.learning.script.layout import (
     WORKING_FILES_SETTING,
     Layout,
 )
-from node.learning.script.local_tables import digest_of_data, trained_on
+from node.learning.script.local_data import digest_of_data
 from node.learning.script.private_jobs import require_same_privacy, round_terms
 from node.learning.script.process import Introduction, ScriptProcess, link_files, metrics_in
 from node.learning.script.ranks import NoProcessGroup, ScriptRanks
 from node.learning.script.score_check import Scored, failure_warning, score_warnings
-from node.learning.script.shards import copy_trained, parameter_of, rows_of, split_state
-from node.learning.script.site_sums import SiteSums
+from node.learning.script.shards import parameter_of, rows_in, split_state
+from node.learning.script.site import Launch, Site
+from node.learning.script.sketches import require_same_frozen
+from node.learning.script.state import State
 from node.learning.spec.class_lists import CLASSES_FILE, class_difference, decode_classes
+from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.recipe import THREADS_VARIABLE
 from node.learning.spec.settings import DATA_OFFSET_SETTING
@@ -53,11 +54,9 @@ from node.learning.spec.site_arguments import with_choices
 from node.learning.spec.time_limit import TIME_LIMIT_SETTING
 from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE, SITE_ARGUMENTS_VARIABLE, WORKERS_VARIABLE
 from node.learning.training.scores import NoScores, Score
-from node.learning.training.tensor_views import gather_tensors, view_tensors
+from node.learning.training.tensor_file import gather_arrays, gather_raw, read_raw, view_arrays
 
 Config = Mapping[str, Any]
-Launch = tuple[Path, list[str], str, dict[str, str]]
-"""A script, its arguments, its data and its environment."""
 _IDLE_ROUNDS: Final = 2
 UNCHANGED: Final = Message.finding(
     "model-unchanged",
@@ -65,74 +64,6 @@ UNCHANGED: Final = Message.finding(
     "Check that its loader yields batches, that the optimizer has this model's parameters, and that the script doesn't "
     "reload earlier weights.",
 )
-
-
-@dataclass(slots=True)
-class Site:
-    """The script at this member. The worker sets the fields before each request."""
-
-    local: bytes = b""
-    """The tensors that stay at this member, in safetensors format. Training replaces them."""
-    kept: bytes = b""
-    """The state of what the script lists in `keep`. Training replaces it."""
-    warnings: tuple[str, ...] = ()
-    """Those of the last round, for the member's status."""
-    first_round: int = 1
-    """The job's first round, which is later if it resumes another's schedule."""
-    origin: str = ""
-    """See `Request.origin`."""
-    model_round: int | None = None
-    """The round of the model that training starts from. None outside a round."""
-    end_with: str = "last"
-    """What the script passed to `lepton.rounds`."""
-    best_round: int | None = None
-    """The round of the job's result, once the job has ended with a later round."""
-    keeps_modules: bool = False
-    """Whether its `keep` lists a module."""
-    is_private: bool = False
-    """Whether the job has `[privacy]`."""
-    untrained: tuple[str, ...] = ()
-    """See `Introduction`."""
-    tables: tuple[str, ...] = ()
-    """The embedding tables that stay at this member."""
-    data: str = ""
-    """The digest of the data, if there are any."""
-    links: Mapping[str, str] = field(default_factory=dict)
-    """The files in its working directory."""
-    launch: Launch | None = None
-    ranks: int = 1
-    why_one_rank: str | None = None
-    """Why the script doesn't use the member's `workers`."""
-    falls_back: bool = False
-    """Whether one process takes over if the ranks fail."""
-    process: ScriptProcess | ScriptRanks | None = field(default=None, repr=False)
-    is_restored: bool = False
-    """Whether the running script has had its chance to get `kept`."""
-    state: Mapping[str, torch.Tensor] = field(default_factory=dict, repr=False)
-    """The averaged tensors that the script last received or returned, as views of the stand-in model's."""
-    notes: tuple[str, ...] = ()
-    """For the approval, on the model with which the script last reached its loop."""
-    class_difference: str = ""
-    """How the script's classes then differed from the proposal's. Empty if they did not."""
-    idle_rounds: int | None = 0
-    """The rounds that have changed no parameter since the data was loaded. None once one has."""
-    sums: SiteSums = field(default_factory=SiteSums)
-
-    @property
-    def is_continued(self) -> bool:
-        """Whether the job starts from an earlier job's model."""
-        return self.first_round > 1 or bool(self.origin)
-
-    def foreign_tables(self) -> tuple[str, ...]:
-        """Those that were trained on other data, and must start afresh."""
-        if not self.tables or not self.local:
-            return ()
-        if self.data and (data := trained_on(self.local)):
-            is_foreign = data != self.data
-        else:
-            # Without both digests, only this job's own tensors are known to fit.
-            is_foreign = self.is_continued and (self.model_round or 0) < self.first_round
-        return self.tables if is_foreign else ()
 
 
 site: Final = Site()
@@ -144,15 +75,12 @@ class ScriptProgram:
 
     def __init__(self, entry: str) -> None:
         self._folder = Path(entry).with_name(SCRIPT_FOLDER)
-        self._layout = Layout.decode(Path(entry).with_name(LAYOUT_FILE).read_text())
+        self.layout = Layout.decode(Path(entry).with_name(LAYOUT_FILE).read_text())
 
-    def build_model(self, config: Config) -> StandIn:
-        """A module with the averaged tensors as the script initialized them at drafting."""
-        tensors, model = initial_tensors(config, self._layout), StandIn()
-        for name in (*self._layout.parameters, *self._layout.buffers):
-            model.add_tensor(name, tensors[name], is_parameter=name in self._layout.parameters)
-        model.instance_variances = self._layout.instance_variances
-        return model
+    def build_model(self, config: Config) -> State:
+        """The averaged tensors as the script initialized them at drafting."""
+        tensors = safetensors.numpy.load_file(config["files"][config[INITIAL_ARRAYS]])
+        return {name: tensors[name] for name in (*self.layout.parameters, *self.layout.buffers)}
 
     def load_data(self, path: str, config: Config) -> Placeholders:
         """Run the script up to its loop, where it states its numbers of examples."""
@@ -167,8 +95,8 @@ class ScriptProgram:
         link_files(links, Path.cwd())
         link_files(files, self._folder)
         environment = {**os.environ, "OMP_NUM_THREADS": os.environ.get(THREADS_VARIABLE, "1")}
-        environment[WRAPPED_VARIABLE] = self._layout.wrapped_name
-        environment |= site.sums.write_plan(self._folder.parent, self._layout, config, links)
+        environment[WRAPPED_VARIABLE] = self.layout.wrapped_name
+        environment |= site.sums.write_plan(self._folder.parent, self.layout, config, links)
         arguments = config.get("arguments", ())
         if not isinstance(arguments, list | tuple) or not all(isinstance(word, str) for word in arguments):
             raise ScriptError('The script\'s `arguments` must be a list of strings, such as ["--lr", "0.1"].')
@@ -186,7 +114,7 @@ class ScriptProgram:
                 raise
             # A member gets the model only after its approval. Without training examples, its own values may all be 0.
             print("lepton: the script failed with its own sums, so made-up totals are used to count its examples")
-            site.sums.write_plan(self._folder.parent, self._layout, config, links, made_up=True)
+            site.sums.write_plan(self._folder.parent, self.layout, config, links, made_up=True)
             facts = self._process().introduction
         require_same_privacy(is_job_private=site.is_private, is_script_private=facts.is_private)
         site.end_with = facts.end_with
@@ -196,13 +124,13 @@ class ScriptProgram:
         site.data = digest_of_data(path) if site.tables else ""
         site.notes = (*self._table_findings(facts, config), *self._afresh_notes())
         site.class_difference = self._class_difference()
-        site.sums.check_buffers(self._process(), self._layout, config)
+        site.sums.check_buffers(self._process(), self.layout, config)
         site.sums.check_parameters(self._process())
         # Without a count, the script still evaluates, but one example is too few to publish a metric.
         return Placeholders(facts.examples, max(1, facts.validation_examples) * facts.evaluates, 0)
 
-    def train(self, model: StandIn, batches: Any, config: Config) -> float | None:
-        """Run one iteration of the script's loop."""
+    def train(self, model: State, config: Config, *, secret_seeds: bool = False) -> float | None:
+        """Run one iteration of the script's loop, and write the result into `model`."""
         # Only a dry run has no model's round.
         is_trial = site.model_round is None
         request = {
@@ -213,28 +141,16 @@ class ScriptProgram:
             "is_alone": _is_alone(),
             "allows_strays": VERSION_SETTING not in config,
             "is_trial": is_trial,
+            "secret_seeds": secret_seeds,
             "private": round_terms(config, is_trial=is_trial),
         }
         if (limit := config.get(TIME_LIMIT_SETTING)) is not None and limit.steps_min is not None:
             request["time_limit"] = limit.model_dump()
-        if (config["round"] > 1 or site.is_continued) and self._layout.excluded and not site.local:
+        if (config["round"] > 1 or site.is_continued) and self.layout.excluded and not site.local:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
         reply, (state, site.local, site.kept) = self._call(request, model)
         own_warnings = site.sums.round_warnings(is_continued=site.is_continued)
-        own = model.state_dict()
-        pending = set(own)
-        has_changed = False
-        for name, value in view_tensors(state).items():
-            has_changed |= copy_trained(value, own[name]) and name in self._layout.parameters
-            pending.discard(name)
-        for index in range(reply.get("shards", 0)):
-            assert site.process is not None, "it has just replied"
-            _, (shard,) = site.process.call({"do": "get-shard", "index": index})
-            for piece, value in view_tensors(shard).items():
-                has_changed |= copy_trained(value, rows_of(piece, own))
-                pending.discard(parameter_of(piece))
-        if pending:
-            raise ScriptError(f"The script did not return {format_names(sorted(pending))}. Draft the job again.")
+        has_changed = self._receive(model, state, reply.get("shards", 0))
         site.idle_rounds = None if has_changed or site.idle_rounds is None else site.idle_rounds + 1
         if _never_trains():
             own_warnings.append(UNCHANGED)
@@ -242,33 +158,48 @@ class ScriptProgram:
         if not is_trial:
             for warning in own_warnings:
                 log_finding(warning)
-        model.batchnorm_progress = reply["batchnorm_progress"]
+        site.batchnorm_progress = reply["batchnorm_progress"]
         loss: float | None = reply["loss"]
         return loss
+
+    def _receive(self, model: State, first: bytes, shards: int) -> bool:
+        """Copy the trained tensors into `model`. Returns whether a parameter has changed."""
+        pending = set(model)
+        has_changed = False
+        for file in chain([first], map(_get_shard, range(shards))):
+            for piece, trained in view_arrays(file).items():
+                name = parameter_of(piece)
+                own = model[name] if name == piece else model[name][rows_in(piece)]
+                has_changed = has_changed or (name in self.layout.parameters and not np.array_equal(own, trained))
+                own[...] = trained
+                pending.discard(name)
+        if pending:
+            raise ScriptError(f"The script did not return {format_names(sorted(pending))}. Draft the job again.")
+        return has_changed
 
     def check_private(self) -> None:
         """Have a private script check its model, loss and optimizer on some examples."""
         self._process().call({"do": "check-private"})
 
-    def evaluate(self, model: StandIn, batches: Any, config: Config) -> dict[str, Score]:
+    def evaluate(self, model: State, *, secret_seeds: bool = False) -> dict[str, Score]:
         """Have the script evaluate the model."""
-        reply, _ = self._call({"do": "evaluate", "model_round": site.model_round}, model)
-        model.has_finite_outputs = reply["has_finite_outputs"]
+        reply, _ = self._call({"do": "evaluate", "model_round": site.model_round, "secret_seeds": secret_seeds}, model)
+        site.has_finite_outputs = reply["has_finite_outputs"]
         scores: dict[str, Score] = {**metrics_in(reply), **{name: tuple(ratio) for name, ratio in reply["ratios"]}}
         if not scores:
             raise NoScores
         return with_loss(scores)
 
-    def finish(self, model: StandIn | None) -> None:
+    def finish(self, model: State | None) -> None:
         """End the script's loop with this model, or else the last one, and wait for the rest of the script."""
         _with_fallback(partial(self._finish, model))
 
-    def _finish(self, model: StandIn | None) -> None:
+    def _finish(self, model: State | None) -> None:
         self._call({"do": "finish", "best_round": site.best_round}, model)
         assert site.process is not None, "it has just replied"
         site.process.wait()
 
-    def finish_and_check(self, model: StandIn | None, metric: str | None) -> list[str]:
+    def finish_and_check(self, model: State | None, metric: str | None) -> list[str]:
         """Like `finish`. Then test the script in a new process. Two at once might not fit in memory."""
         request = {"do": "finish", "best_round": site.best_round, "describes_state": True}
         trained = Scored.of(*self._call(request, model))
@@ -278,9 +209,9 @@ class ScriptProgram:
         probes = _is_alone() and not site.is_private and int(os.environ.get(ROUNDS_VARIABLE, "1")) > 1
         if not trained.metrics and not probes:
             return []
-        local = safetensors.torch.load(site.local) if site.local else {}
+        local = read_raw(site.local) if site.local else {}
         # The excluded layers are stored and exported with the model.
-        excluded = safetensors.torch.save({name: local[name] for name in self._layout.excluded if name in local})
+        excluded = bytes(gather_raw({name: local[name] for name in self.layout.excluded if name in local}))
         request = {"do": "evaluate", "secret_seeds": True, "describes_state": True}
         try:
             with _new_process() as process:
@@ -298,25 +229,28 @@ class ScriptProgram:
 
         return time_limit_warnings(send, site.first_round, steps_min)
 
-    def state_dict(self, model: StandIn) -> bytes | None:
+    def state_dict(self, model: State) -> bytes | None:
         """Return the script's state dict as safetensors. None if only the running script knows all of it."""
         if site.process is not None:
             return self._call({"do": "state-dict"}, model)[1][0]
-        return stored_state_dict(self._layout, model.state_dict(), site.local)
+        return stored_state_dict(self.layout, model, site.local)
 
-    def export_folder(self, model: StandIn, public: list[bytes]) -> SavedModel:
+    def export_folder(self, model: State, public: list[bytes]) -> SavedModel:
         """Let the script save this model. `public` has the job's code and files."""
-        site.state = model.state_dict()
+        # Imported here, because PyTorch must read the files that the script saves.
+        from node.learning.script.export.run import export_files
+
+        site.state = model
         return export_files(self._process(), partial(self._send, local=site.local), _new_process, public)
 
-    def loss(self, model: StandIn, batch: Any) -> NoReturn:
+    def loss(self) -> NoReturn:
         """Lepton calls this if the job selects its best model by a loss that `evaluate` did not return."""
         raise ScriptError(
             "The script's `evaluate` must return exactly one metric with `loss` in its name. Otherwise, name "
             'another in [recipe] of the job file, such as metric = { name = "accuracy", direction = "maximize" }.'
         )
 
-    def predict(self, model: StandIn, batch: Any) -> NoReturn:
+    def predict(self) -> NoReturn:
         """Only the script knows how to call its model."""
         raise NoPredictionsError(why_no_predictions("JOB"))
 
@@ -341,8 +275,8 @@ class ScriptProgram:
         return site.process
 
     def _require_drafted_model(self, process: ScriptProcess | ScriptRanks) -> None:
-        process.introduction.layout.require_same(self._layout, is_continued=site.is_continued)
-        if process.introduction.layout.frozen != self._layout.frozen:
+        process.introduction.layout.require_same(self.layout, is_continued=site.is_continued)
+        if process.introduction.layout.frozen != self.layout.frozen:
             file = self._folder.with_name(FROZEN_FILE)
             _, (own,) = process.call({"do": "frozen"})
             require_same_frozen(own, file.read_bytes() if file.is_file() else b"")
@@ -382,20 +316,20 @@ class ScriptProgram:
                 print(f"lepton: {notes[-1]}")
         return notes
 
-    def _call(self, request: Config, model: StandIn | None) -> tuple[dict[str, Any], list[bytes]]:
+    def _call(self, request: Config, model: State | None) -> tuple[dict[str, Any], list[bytes]]:
         return _with_fallback(partial(self._call_once, request, model))
 
-    def _call_once(self, request: Config, model: StandIn | None) -> tuple[dict[str, Any], list[bytes]]:
+    def _call_once(self, request: Config, model: State | None) -> tuple[dict[str, Any], list[bytes]]:
         if model is not None:
-            site.state = model.state_dict()
+            site.state = model
         job = {"first_round": site.first_round, "origin": site.origin, "is_continued": site.is_continued}
-        facts = {"secret_seeds": is_seeded_secretly(), "is_private": site.is_private, **job}
+        facts = {"secret_seeds": False, "is_private": site.is_private, **job}
         tables = {"data": site.data, "afresh": list(site.foreign_tables())}
         process = self._process()
         if site.kept and not site.is_restored:
             process.call({"do": "restore", **job, **tables}, [site.kept])
         site.is_restored = True
-        return self._send(process, {**request, **facts, **tables}, site.local)
+        return self._send(process, {**facts, **tables, **request}, site.local)
 
     def _send(
         self, process: ScriptProcess | ScriptRanks, request: Config, local: bytes
@@ -403,11 +337,16 @@ class ScriptProgram:
         """Send a request with the current state."""
         # The private loop and `undo_quantization` compare the model with its whole base.
         if site.is_private or (request.get("is_alone") and not request["is_trial"]) or not site.state:
-            return process.call(request, [gather_tensors(site.state), local])
-        shards, rest = split_state(site.state, self._layout)
+            return process.call(request, [gather_arrays(site.state), local])
+        shards, rest = split_state(site.state, self.layout)
         for shard in shards:
-            process.call({"do": "put-shard"}, [gather_tensors(shard)])
-        return process.call(request, [gather_tensors(rest), local])
+            process.call({"do": "put-shard"}, [gather_arrays(shard)])
+        return process.call(request, [gather_arrays(rest), local])
+
+
+def _get_shard(index: int) -> bytes:
+    assert site.process is not None, "it has just replied"
+    return site.process.call({"do": "get-shard", "index": index})[1][0]
 
 
 def _is_alone() -> bool:

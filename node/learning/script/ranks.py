@@ -13,14 +13,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-import safetensors
-
 from node.base.buffers.views import Gathered
 from node.base.messages import Message
 from node.learning.script.environment import ScriptError, log_finding
 from node.learning.script.process import ScriptProcess, metrics_in
 from node.learning.script.shards import parameter_of
 from node.learning.script.torchrun import NO_GROUP, rank_variables
+from node.learning.training.tensor_file import read_raw
 
 GRACE_S: Final = 2.0
 """After one rank's error, the others have this long to report the cause. NCCL would let them wait for minutes."""
@@ -144,10 +143,10 @@ class ScriptRanks:
     def _compare_models(self, replies: Sequence[tuple[object, list[bytes]]]) -> bool:
         """Warn and return False if the ranks' parameters differ. DDP keeps them identical, but not buffers."""
         first, *others = (parts[0] for _, parts in replies)
-        expected = _tensors_in(first)
+        expected = read_raw(first)
         names = [name for name in sorted(expected) if parameter_of(name) in self.introduction.layout.parameters]
         for other in others:
-            tensors = _tensors_in(other)
+            tensors = read_raw(other)
             if differing := [name for name in names if tensors[name] != expected[name]]:
                 self._warn(
                     Message.finding(
@@ -174,10 +173,6 @@ class ScriptRanks:
                     )
                 )
                 return
-
-
-def _tensors_in(file: bytes) -> dict[str, Any]:
-    return dict(safetensors.deserialize(file))  # type: ignore[no-untyped-call]
 
 
 def _cause(futures: Sequence[Future[Any]]) -> BaseException:

@@ -18,10 +18,10 @@ from node.learning.program.seeding import seed_secretly
 from node.learning.script import round_limit
 from node.learning.script.batchnorm import measured_progress
 from node.learning.script.carried_classes import carried_classes
-from node.learning.script.environment import ScriptError, log_finding, total_rounds
+from node.learning.script.environment import MODULES_OF_LAST_ROUND, ScriptError, log_finding, total_rounds
 from node.learning.script.export.saving import describe_result, save_model, save_preprocessors
 from node.learning.script.frozen import encode_sketches
-from node.learning.script.kept import MODULES_OF_LAST_ROUND, KeptState
+from node.learning.script.kept import KeptState
 from node.learning.script.local_tables import LocalTables
 from node.learning.script.private_loop import PrivateLoop, never_failing
 from node.learning.script.reseeding import watching_seeds

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
-import safetensors.torch
-import torch
+import numpy as np
+import safetensors.numpy
 from safetensors import safe_open
 
 from node.base.messages import Message
@@ -20,6 +20,7 @@ from node.learning.script.plan import Plan
 from node.learning.script.process import ScriptProcess, link_files
 from node.learning.script.ranks import ScriptRanks
 from node.learning.spec.families import INITIAL_ARRAYS
+from node.learning.spec.modelfile import Floats32
 from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.sums import SUMS_SETTING, Sum, Values
 from node.learning.spec.variables import EVALUATION_VARIABLE
@@ -121,8 +122,8 @@ class SiteSums:
         # An evaluation is meant to score the model with its own buffers.
         if not compared or initial is None or not os.path.exists(initial) or EVALUATION_VARIABLE in os.environ:
             return
-        own = safetensors.torch.load(process.call({"do": "buffers"})[1][0])
-        with safe_open(initial, "pt") as drafted:
+        own = safetensors.numpy.load(process.call({"do": "buffers"})[1][0])
+        with safe_open(initial, "numpy") as drafted:
             names = [name for name in compared if _differs(own[name], drafted.get_tensor(name))]
         if names:
             self.notes = (_buffer_warning(names, is_private=config.get(PRIVACY_SETTING) is not None),)
@@ -152,8 +153,8 @@ def _placeholder(declared: Sum) -> Values:
     return [2 if declared.type == "integer" else 1.0] * math.prod(declared.shape)
 
 
-def _differs(own: torch.Tensor, drafted: torch.Tensor) -> bool:
-    return bool((own - drafted).abs().max() > _TOLERANCE * drafted.abs().max())
+def _differs(own: Floats32, drafted: Floats32) -> bool:
+    return bool(np.abs(own - drafted).max() > _TOLERANCE * np.abs(drafted).max())
 
 
 def _buffer_warning(names: Sequence[str], *, is_private: bool) -> str:

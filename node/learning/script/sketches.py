@@ -6,6 +6,7 @@ from typing import Final
 from pydantic import TypeAdapter
 
 from node.base.sandbox.bundle import files_in
+from node.learning.program.loader import format_names
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import FROZEN_FILE, Layout
 
@@ -37,6 +38,22 @@ def differing_tensors(own: bytes, drafted: bytes) -> list[str]:
     here, there = _decode(own), _decode(drafted)
     same = {name for name in here.keys() & there.keys() if here[name].matches(there[name])}
     return [name for name in here | there if name not in same]
+
+
+def require_same_frozen(own: bytes, drafted: bytes) -> None:
+    """Raise `ScriptError` unless the sketches match. Call it if the digests differ. Either may be empty."""
+    which = ""
+    if own and drafted:
+        names = differing_tensors(own, drafted)
+        if not names:
+            return
+        which = f": {format_names(names)}"
+    raise ScriptError(
+        f"The script's frozen parameters differ from those in the drafted job{which}. Load them from a file that is "
+        "given with --file, in the same type at every member. If the script computes them, as PiSSA, OLoRA and LoftQ "
+        "do, the result can depend on the machine: compute them once, and save them in that file. If they depend on "
+        "the data, keep them at each member with `exclude`. Then draft the job again."
+    )
 
 
 def changed_frozen(old_source: str, new_source: str) -> list[str] | None:

@@ -15,16 +15,17 @@ from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.parameter import is_lazy
 
 from node.base.buffers.views import Gathered
-from node.learning.program.loader import bytes_of, format_names, instance_variances
+from node.learning.program.loader import format_names
 from node.learning.program.modes import merged_in_forward
+from node.learning.program.modules import bytes_of, instance_variances
 from node.learning.program.rebuilt_tensors import replace_unwritable
 from node.learning.script.environment import ScriptError
 from node.learning.script.isolation import kept_modes
 from node.learning.script.layout import Layout, uncompiled
-from node.learning.script.local_tables import DATA_KEY
+from node.learning.script.local_data import DATA_KEY
 from node.learning.script.peft_adapter import Adapter
 from node.learning.script.plan import Plan, calls
-from node.learning.script.shards import rows_of
+from node.learning.script.shards import parameter_of, rows_in
 from node.learning.training.master_weights import MasterWeights
 from node.learning.training.state_file import encode_state, require_exportable
 from node.learning.training.tensor_views import gather_tensors, view_tensors
@@ -166,13 +167,13 @@ class ModelTensors:
         values, tensors = view_tensors(shard), self._named()
         with self._unmerged():
             for piece, value in values.items():
-                rows_of(piece, tensors).copy_(value)
+                _rows_of(piece, tensors).copy_(value)
         return list(values)
 
     def shard(self, pieces: Iterable[str]) -> Gathered:
         """Like `averaged`, for pieces of the parameters that it has checked and omitted."""
         tensors = self._named()
-        return gather_tensors({piece: rows_of(piece, tensors) for piece in pieces})
+        return gather_tensors({piece: _rows_of(piece, tensors) for piece in pieces})
 
     def _assign(self, values: Tensors) -> None:
         tensors = self._named()
@@ -330,6 +331,10 @@ def _matching(model: nn.Module, names: Sequence[str], entry: Exclusion) -> list[
         f"The {(entry if isinstance(entry, type) else type(entry)).__name__} in `exclude` matches no tensor. The "
         f"model's layers with tensors are {format_names(kinds)}."
     )
+
+
+def _rows_of(piece: str, tensors: Tensors) -> torch.Tensor:
+    return tensors[parameter_of(piece)].detach()[rows_in(piece)]
 
 
 def _dense(value: torch.Tensor) -> torch.Tensor:

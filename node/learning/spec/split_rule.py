@@ -13,6 +13,9 @@ Members compare a task's results, so a task without it keeps its random folds.
 """
 _FIELDS: Final = ("held_out", "group", "time", "horizon", "privacy")
 
+HOLDOUT_DIVISOR: Final = 5
+"""A fifth of the rows is held out."""
+
 
 @dataclass(frozen=True, slots=True)
 class ByRow:

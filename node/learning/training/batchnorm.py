@@ -23,8 +23,8 @@ def measured_progress(module: nn.Module) -> Iterator[dict[str, float]]:
             hooks.enter_context(tracker.layer.register_forward_hook(tracker.after_batch))
         yield progress
     progress |= {name: tracker.progress() for name, tracker in trackers.items()}
-    # A script or a Flower app trains a model of its own, for which this module only stands in. Left on the module,
-    # their measurement would look like state that the model file lacks.
+    # A Flower app trains a model of its own, for which this module only stands in. Left on the module, the app's
+    # measurement would look like state that the model file lacks.
     progress |= vars(module).pop("batchnorm_progress", {})
 
 

@@ -23,7 +23,8 @@ from torch.nn.parallel import DistributedDataParallel
 from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Indices
 from node.learning.data.batches import Batch, Batches
-from node.learning.program.loader import averaged_tensors, program_function
+from node.learning.program.loader import program_function
+from node.learning.program.modules import averaged_tensors
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.columns import Survival
 from node.learning.spec.models import Program

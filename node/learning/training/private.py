@@ -14,13 +14,10 @@ import numpy as np
 import torch
 from torch import nn
 
-from node.base.ml.accounting import noise_multiplier
 from node.base.ml.noise import standard_normal
 from node.base.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
-from node.base.ml.ports import LearnerError
 from node.learning.data.arrays import Indices
 from node.learning.data.batches import Batches
-from node.learning.data.holdout import HOLDOUT_DIVISOR
 from node.learning.program.seeding import seed_secretly
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.privacy import counted_noun
@@ -30,39 +27,10 @@ from node.learning.training.private_clipping import Clipper, clip_factors
 from node.learning.training.private_gradients import ExampleGradients, FailedRows, PrivateBatches, RowGradients
 from node.learning.training.private_persons import PersonGroups
 from node.learning.training.private_weights import RowWeights
+from node.learning.training.round_terms import NoisyRound
 
 CHUNK_VALUES_MAX: Final = 2**21
 """Limit on the per-example gradient values in memory at once, unless a single example has more."""
-CHUNK_ROWS_MAX: Final = 4096
-
-
-@dataclass(frozen=True, slots=True)
-class NoisyRound:
-    """What a job's terms fix about one round. None of it depends on the rows, except through their public count."""
-
-    steps: int
-    max_grad_norm: float
-    deviation: float
-    """The standard deviation of the noise in each step's sum."""
-    divisor: float
-    """Turns that sum into a mean."""
-    chunk_rows_max: int = CHUNK_ROWS_MAX
-
-    @classmethod
-    def of(cls, recipe: Recipe, training_round: int, steps: int, count: int, *, add_noise: bool) -> NoisyRound:
-        """`count` is the published number of rows or persons. Raises `LearnerError` beyond the job's rounds."""
-        privacy = recipe.privacy
-        assert privacy is not None, "the job is private"
-        if not 1 <= training_round <= privacy.rounds:
-            raise LearnerError(
-                f"Refusing to train round {training_round}: the job's privacy guarantee covers rounds 1 to "
-                f"{privacy.rounds}. Propose a new job for more rounds."
-            )
-        multiplier = noise_multiplier(privacy.cost, privacy.rounds * steps) if add_noise else 0.0
-        # The actual number of training rows or persons depends on the data, so divide by its expectation.
-        divisor = count * (1 - 1 / HOLDOUT_DIVISOR if recipe.held_out else 1)
-        chunk_rows_max = recipe.training.batch_rows or CHUNK_ROWS_MAX
-        return cls(steps, privacy.max_grad_norm, privacy.max_grad_norm * multiplier, divisor, chunk_rows_max)
 
 
 @dataclass(frozen=True, slots=True)

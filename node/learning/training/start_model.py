@@ -4,15 +4,13 @@ A program initializes its parameters with library random generators, which are n
 proposer runs that initialization, and it distributes the result as a start file.
 """
 
-import numpy as np
-
 from node.base.messages import without_label
 from node.base.ml.ports import LearnerError
 from node.learning.program.instance import build_reproducibly
-from node.learning.program.loader import format_names, frozen_digests, instance_variances, shared_tensors
+from node.learning.program.modules import frozen_digests, instance_variances, shared_tensors
 from node.learning.program.start_recipe import with_start
+from node.learning.program.stored_tensors import finite_start
 from node.learning.program.table_findings import table_findings
-from node.learning.spec.modelfile import write_start
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
@@ -34,16 +32,11 @@ def build_start_file(
     shared = shared_tensors(module, plain)
     require_size(sum(value.numel() for value in shared.values()))
     tensors = {name: value.cpu().numpy().astype("<f4", copy=False) for name, value in shared.items()}
-    if names := [name for name, value in tensors.items() if not np.isfinite(value).all()]:
-        raise LearnerError(
-            f"build_model returned a model with NaN or infinite parameters: {format_names(names)}. "
-            "Make constants such as masks buffers, with register_buffer."
-        )
     _, frozen = frozen_digests(module)
     del module, shared
     if recipe.privacy is not None:
         check_private_program(recipe)
-    return write_start(tensors, frozen)
+    return finite_start(tensors, frozen)
 
 
 def with_start_file(recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSION) -> tuple[Recipe, bytes]:

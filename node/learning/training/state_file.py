@@ -2,19 +2,15 @@
 
 import json
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
 import safetensors.torch
 import torch
 
-from node.base.documents import read_object
 from node.base.sandbox.framing import BODY_BYTES_MAX
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import format_names
-
-_EXTRA: Final = "extra_state"
-"""The key in the safetensors metadata whose JSON has the entries that are not tensors."""
-_LENGTH_BYTES: Final = 8
+from node.learning.training.tensor_file import EXTRA_STATE_KEY, STATE_METADATA
 
 
 def require_exportable(state: Mapping[str, Any], model_bytes: int) -> None:
@@ -45,18 +41,9 @@ def encode_state(state: Mapping[str, Any]) -> bytes:
             is_shared = storage.data_ptr() in storages or storage.nbytes() != value.nbytes
             tensors[name] = (value.clone() if is_shared else value).cpu().contiguous()
             storages.add(storage.data_ptr())
-    content: bytes = safetensors.torch.save(tensors, {"format": "pt"} | ({_EXTRA: json.dumps(extra)} if extra else {}))
+    metadata = STATE_METADATA | ({EXTRA_STATE_KEY: json.dumps(extra)} if extra else {})
+    content: bytes = safetensors.torch.save(tensors, metadata)
     return content
-
-
-def decode_state(content: bytes) -> dict[str, Any]:
-    """The inverse of `encode_state`, for untrusted bytes. Raises `ValueError`."""
-    try:
-        tensors = safetensors.torch.load(content)
-    except (safetensors.SafetensorError, KeyError, RuntimeError) as error:
-        raise ValueError(str(error)) from error
-    header = read_object(content[_LENGTH_BYTES : _LENGTH_BYTES + int.from_bytes(content[:_LENGTH_BYTES], "little")])
-    return {**read_object((header.get("__metadata__") or {}).get(_EXTRA, "{}").encode()), **tensors}
 
 
 def _is_json(value: Any) -> bool:

@@ -9,11 +9,7 @@ from node.learning.spec.recipe import Recipe
 from node.learning.training.master_weights import MasterWeights
 from node.learning.training.optimizers import Adam, Optimizer, Sgd
 from node.learning.training.proximal import ProximalTerm
-
-
-def scheduled_round(recipe: Recipe, training_round: int) -> int:
-    """Return the round number, including those of an earlier job whose schedule this one resumes."""
-    return training_round + (0 if recipe.start is None else recipe.start.rounds_before)
+from node.learning.training.round_terms import scheduled_round
 
 
 def learning_rate(recipe: Recipe, training_round: int) -> float:

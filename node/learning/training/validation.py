@@ -1,31 +1,27 @@
 """Evaluates a network on labelled rows: the label's built-in metrics, the loss, and a program's `evaluate`."""
 
 import math
-import re
-import sys
 from collections.abc import Mapping
 from contextlib import nullcontext
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 import torch
 from torch import nn
 
 from node.base.buffers.views import Buffer
-from node.base.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX, Evaluation
-from node.base.ml.selection import LOSS, METRIC_NAME
-from node.base.sandbox.source import why_it_failed
+from node.base.ml.metrics import Evaluation
+from node.base.ml.selection import LOSS
 from node.learning.data.anchors import bounds_of, restored
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
 from node.learning.data.rows import Rows
 from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.program.errors import ProgramError
-from node.learning.program.loader import config_of, format_names, program_function, wrap_program_errors
+from node.learning.program.loader import config_of, program_function
 from node.learning.program.modes import set_mode
 from node.learning.program.seeding import seed_everything, seed_secretly
-from node.learning.spec.columns import Survival
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
@@ -33,7 +29,8 @@ from node.learning.training.forward import scores_of
 from node.learning.training.forward_hooks import OutputWatcher
 from node.learning.training.losses import class_indices, loss_function
 from node.learning.training.model import chunk_rows, load_for_evaluation, predictions_from
-from node.learning.training.scores import NoScores, Score, quotients, score_of
+from node.learning.training.program_scores import program_scores, with_scores
+from node.learning.training.scores import Score, quotients
 
 ELEMENTS_MAX: Final = 2**20
 """The built-in metrics of masks and other tensor targets use a random sample of about this many elements."""
@@ -47,7 +44,6 @@ def evaluate_network(
     With `secret_seeds`, nobody can replay the noise that a program's `evaluate` adds to its metrics.
     """
     recipe = preprocessing.recipe
-    selected = recipe.selected_metric
     if recipe.label is None and not rows.count:
         return Evaluation(None, None, 0, None), None
     network, batches = _prepare(preprocessing, parameters, rows)
@@ -60,20 +56,10 @@ def evaluate_network(
         watcher = OutputWatcher()
         with watcher.watching() if outputs is None else nullcontext():
             scores = _program_scores(recipe, network, batches, secret_seeds)
-            metrics = {**evaluation.metrics, **quotients(scores)}
-            if selected == LOSS and LOSS not in metrics:
-                metrics[LOSS] = _mean_loss(recipe, set_mode(network, training=False), batches)
-    built_in = (C_INDEX,) if isinstance(recipe.label, Survival) else BUILT_IN_METRICS
-    available = [*metrics, *(() if recipe.label is None else built_in)]
-    if selected is not None and selected not in available:
-        raise ProgramError(
-            f"The job selects its best model by `{selected}`, but the program's evaluate(model, batches, config) "
-            f"returned these metrics: {format_names(list(metrics))}."
-        )
-    finite = {name: value for name, value in metrics.items() if math.isfinite(value)}
-    ratios = {name: score for name, score in scores.items() if isinstance(score, tuple)}
-    is_finite = _has_finite_outputs(network, outputs, watcher, metrics)
-    return replace(evaluation, metrics=finite, selected=selected, ratios=ratios, has_finite_outputs=is_finite), outputs
+            if recipe.selected_metric == LOSS and LOSS not in {*evaluation.metrics, *scores}:
+                scores[LOSS] = _mean_loss(recipe, set_mode(network, training=False), batches)
+    metrics = {**evaluation.metrics, **quotients(scores)}
+    return with_scores(recipe, evaluation, scores, _has_finite_outputs(outputs, watcher, metrics)), outputs
 
 
 def network_outputs(preprocessing: Preprocessing, parameters: Buffer, rows: Rows) -> LabelledOutputs:
@@ -139,12 +125,7 @@ def _mean_loss(recipe: Recipe, network: nn.Module, batches: ValidationBatches) -
     return total / batches.rows
 
 
-def _has_finite_outputs(
-    network: nn.Module, outputs: LabelledOutputs | None, watcher: OutputWatcher, metrics: Mapping[str, float]
-) -> bool:
-    # A script runs its model in another process, and reports through the module that stands in for it.
-    if (reported := vars(network).pop("has_finite_outputs", None)) is not None:
-        return bool(reported)
+def _has_finite_outputs(outputs: LabelledOutputs | None, watcher: OutputWatcher, metrics: Mapping[str, float]) -> bool:
     if outputs is not None:
         return bool(np.isfinite(outputs.predictions).all())
     if watcher.has_seen_outputs:
@@ -162,28 +143,8 @@ def _program_scores(
     if secret_seeds:
         seed_secretly()
     config = config_of(recipe) | {"device": str(next(network.parameters()).device)}
-    undefined = {} if recipe.selected_metric is None else {recipe.selected_metric: math.nan}
-    with wrap_program_errors("evaluate"):
-        try:
-            results = function(network, batches, config)
-        except NoScores:
-            results = undefined
-        except ZeroDivisionError as error:
-            print(f"lepton: this model has no score here. {why_it_failed('evaluate', error)}", file=sys.stderr)
-            results = undefined
+    scores = program_scores(recipe, lambda: function(network, batches, config))
     if secret_seeds:
         # The validation loss may follow, and its randomness must be the same for every model.
         seed_everything(recipe.seed)
-    if not isinstance(results, Mapping) or len(results) >= METRICS_MAX:
-        raise ProgramError(
-            f"evaluate must return a dict of fewer than {METRICS_MAX} named numbers, such as {{'dice': 0.8}}."
-        )
-    return {_metric_name(name): score_of(name, value, ProgramError) for name, value in results.items()}
-
-
-def _metric_name(name: Any) -> str:
-    if not isinstance(name, str) or not re.fullmatch(METRIC_NAME, name):
-        raise ProgramError(
-            f"evaluate returned the metric name {name!r:.80}. Use up to 64 ASCII letters, digits, spaces and _.@/%+()-"
-        )
-    return name
+    return scores

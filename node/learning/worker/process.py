@@ -3,7 +3,8 @@
 A `LearnerError` becomes an error reply. Any other exception ends the process with a traceback on stderr; the daemon
 reports it and starts a new worker on the next request.
 
-What depends on the kind of model is in its `Backend`. This module must not import torch, which trees don't need.
+What depends on the kind of model is in its `Backend`. This module must not import torch, which trees and scripts
+don't need.
 """
 
 import json
@@ -170,7 +171,7 @@ class Worker:
             case DevicesRequest():
                 return _list_devices()
             case StartRequest():
-                return _build_start(request, parts[0])
+                return {}, [backend.build_start(JobSpec.parse(parts[0]).recipe, request.version)]
             case TryRequest():
                 return self._dry_run(backend, request, parts[0])
             case PredictRequest():
@@ -356,12 +357,6 @@ def _list_devices() -> _Reply:
     from node.learning.program.devices import describe_device, usable_gpus, why_gpu_unused
 
     return {"device": describe_device(), "unused_because": why_gpu_unused(), "gpus": usable_gpus()}, []
-
-
-def _build_start(request: StartRequest, recipe: bytes) -> _Reply:
-    from node.learning.training.start_model import build_start_file
-
-    return {}, [build_start_file(JobSpec.parse(recipe).recipe, request.version, is_proposal=True)]
 
 
 def main() -> None:

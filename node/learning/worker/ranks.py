@@ -23,8 +23,8 @@ import torch
 
 from node.base.ml.ports import LearnerError
 from node.base.sandbox.framing import FrameError, read_request, write_frame
+from node.learning.backends.interface import one_process_note
 from node.learning.program.devices import uses_cuda, why_no_ranks
-from node.learning.script import program as script
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe
@@ -56,12 +56,8 @@ class Ranks:
         """Notes for the operator who approves this job. Raises `ProgramError`."""
         if self._size == 1:
             return []
-        # A script's ranks are not these: its program starts them.
-        is_script = recipe.family.is_resident
-        if (reason := script.site.why_one_rank if is_script else self._why_alone(recipe)) is not None:
-            return [f"this job trains in one process despite workers = {self._size}, because {reason}"]
-        if is_script:
-            return [f"the script runs on {self._size} ranks, as under torchrun: its batch size applies to each rank"]
+        if (reason := self._why_alone(recipe)) is not None:
+            return [one_process_note(self._size, reason)]
         if not isinstance(recipe.model, Program):
             return [f"each batch is split across {self._size} workers"]
         return [

@@ -6,7 +6,7 @@ from typing import Final
 from node.app.text.units import counted
 from node.base.messages import Message
 from node.base.ml.metrics import REPORTED_ROWS_MIN
-from node.learning.script.kept import MODULES_OF_LAST_ROUND
+from node.learning.script.environment import MODULES_OF_LAST_ROUND
 from node.learning.script.process import Introduction
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 

@@ -19,13 +19,13 @@ from node.learning.backends.interface import Model
 from node.learning.data.anchors import restored
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.history.features import at_step, steps_of
-from node.learning.data.holdout import HOLDOUT_DIVISOR
 from node.learning.data.rows import Rows
 from node.learning.data.split import periods
 from node.learning.evaluation.series.periods import times_of
 from node.learning.spec.history import Derived
 from node.learning.spec.history_text import describe_rule
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.split_rule import HOLDOUT_DIVISOR
 
 COMPARED_ROWS_MIN: Final = 20
 """With fewer errors at a step, the model stays."""

@@ -7,7 +7,6 @@ import numpy as np
 
 from node.base.messages import Message
 from node.learning.data.arrays import Floats, Indices, Mask
-from node.learning.data.holdout import HOLDOUT_DIVISOR
 from node.learning.data.range_errors import range_findings
 from node.learning.data.ranges import outside_model
 from node.learning.data.rows import Rows
@@ -18,6 +17,7 @@ from node.learning.evaluation.series.periods import group_ends, in_groups, times
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.spans import length_of
+from node.learning.spec.split_rule import HOLDOUT_DIVISOR
 
 GAPS_SHARE_MAX: Final = 0.1
 """If more of a series' earlier rows lack a recent lag, gaps are usual in it."""

@@ -2,14 +2,14 @@
 
 import json
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, Final
 
 from node.learning.script.environment import ScriptError
 from node.learning.script.export.report import SavedModel, is_description, may_have_weights
-from node.learning.script.export.text import FILE_BYTES_MAX, PublicText
+from node.learning.script.export.text import PublicText
 from node.learning.script.export.weights import Content, Result, content_of
 from node.learning.script.peft_adapter import CONFIG_FILE as ADAPTER_CONFIG
 from node.learning.script.process import ScriptProcess
@@ -68,14 +68,6 @@ def export_files(
         differing=[str(file) for file, content in contents.items() if content is Content.DIFFERENT],
         failure=failure,
     )
-
-
-def public_files(paths: Iterable[str]) -> Iterator[bytes]:
-    """The contents of the job's extra files, except for weights."""
-    for path in map(Path, paths):
-        for file in path.rglob("*") if path.is_dir() else [path]:
-            if file.is_file() and not may_have_weights(file.name) and file.stat().st_size <= FILE_BYTES_MAX:
-                yield file.read_bytes()
 
 
 def _usable_weights(contents: Mapping[Path, Content]) -> list[Path]:

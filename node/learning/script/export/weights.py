@@ -10,7 +10,7 @@ import torch
 from blake3 import blake3
 from safetensors import safe_open
 
-from node.learning.program.loader import bytes_of
+from node.learning.program.modules import bytes_of
 from node.learning.script.export.report import SAFETENSORS
 from node.learning.script.export.text import PublicText
 

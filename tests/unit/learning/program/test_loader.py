@@ -15,7 +15,7 @@ from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import builtin_programs
 from node.learning.program.devices import SMALL_VALUES_MAX, place, select_device
 from node.learning.program.errors import ProgramError
-from node.learning.program.loader import build, load_tensors, shared_tensors
+from node.learning.program.modules import build, load_tensors, shared_tensors
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, open_start, start_of
 from node.learning.spec.preprocessing import pooled_layers, read_preprocessing, write_preprocessing

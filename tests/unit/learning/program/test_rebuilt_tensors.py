@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 import lepton
-from node.learning.program.loader import load_tensors
+from node.learning.program.modules import load_tensors
 from node.learning.script.kept import KeptState
 from node.learning.script.tensors import ModelTensors
 

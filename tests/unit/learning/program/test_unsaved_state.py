@@ -13,7 +13,8 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
 from node.learning.program import instance, snapshot
 from node.learning.program.errors import ProgramError
-from node.learning.program.loader import build, frozen_digests, variables_of
+from node.learning.program.loader import variables_of
+from node.learning.program.modules import build, frozen_digests
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import write_preprocessing

@@ -6,7 +6,8 @@ import torch
 from node.app.authoring.drafts.script import draft_script
 from node.learning.script import program
 from node.learning.script.environment import ScriptError
-from node.learning.script.frozen import encode_sketches, require_same_frozen
+from node.learning.script.frozen import encode_sketches
+from node.learning.script.sketches import require_same_frozen
 
 SCRIPT = """\
 import pathlib, lepton, torch

@@ -5,8 +5,9 @@ import torch
 from torch import nn
 
 from node.learning.script.kept import KeptState
-from node.learning.script.local_tables import LocalTables, trained_on
-from node.learning.script.program import Site
+from node.learning.script.local_data import trained_on
+from node.learning.script.local_tables import LocalTables
+from node.learning.script.site import Site
 from node.learning.script.tensors import ModelTensors
 
 

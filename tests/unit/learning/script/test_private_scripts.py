@@ -16,7 +16,7 @@ from node.base.ml.ports import LearnerError
 from node.learning.script import private_loop
 from node.learning.script.private_loop import MODEL_CHANGED, SETTINGS_CHANGED, PrivateLoop, never_failing
 from node.learning.training import private
-from node.learning.training.private import NoisyRound
+from node.learning.training.round_terms import NoisyRound
 
 pytestmark = pytest.mark.tier("ci")
 

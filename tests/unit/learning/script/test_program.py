@@ -1,10 +1,10 @@
 """The worker's side of a script: what it takes from the job's settings, and what it exports."""
 
+import numpy as np
 import pytest
 import safetensors.torch
 import torch
 
-from node.learning.adapter.stand_in import StandIn
 from node.learning.script import program
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import Layout
@@ -53,14 +53,12 @@ def script(tmp_path, monkeypatch):
     program.stop()
 
 
-def stand_in():
-    model = StandIn()
-    model.add_tensor(NAME, torch.ones(1, 1), is_parameter=True)
-    return model
+def new_state():
+    return {NAME: np.ones((1, 1), np.float32)}
 
 
 def test_an_export_without_the_script_has_the_names_before_compilation(script):
-    assert list(safetensors.torch.load(script.state_dict(stand_in()))) == ["weight"]
+    assert list(safetensors.torch.load(script.state_dict(new_state()))) == ["weight"]
 
 
 @pytest.mark.parametrize("names", [["../model.json"], ["/train.py"], [1], "train.py"])
@@ -73,11 +71,11 @@ def test_only_the_scripts_own_files_can_appear_in_the_working_directory(names, s
 def test_parameters_outside_the_model_fail_only_a_job_from_a_new_draft(script):
     script.load_data("data", CONFIG)
 
-    script.train(stand_in(), None, CONFIG)
+    script.train(new_state(), CONFIG)
     program.stop()
 
     with pytest.raises(ScriptError, match=r"An optimizer trains `head\.weight`, `head\.bias`"):
-        script.train(stand_in(), None, CONFIG | {"script_version": 2})
+        script.train(new_state(), CONFIG | {"script_version": 2})
 
 
 @pytest.mark.tier("ci")
@@ -90,7 +88,7 @@ def test_only_a_script_that_has_never_trained_is_reported_as_idle(steps, reporte
     script.load_data("data", CONFIG)
 
     for number, is_reported in enumerate(reported, 1):
-        script.train(stand_in(), None, CONFIG | {"round": number})
+        script.train(new_state(), CONFIG | {"round": number})
 
         assert (program.UNCHANGED in program.site.warnings) is is_reported
 
@@ -100,13 +98,13 @@ def test_only_a_script_that_has_never_trained_is_reported_as_idle(steps, reporte
 def test_one_process_takes_over_from_a_callbacks_failed_ranks(place, script, tmp_path, monkeypatch):
     (tmp_path / "program/training-script/train.py").write_text(FAILING_RANK)
     monkeypatch.setenv(WORKERS_VARIABLE, "2")
-    config, model = CONFIG | {"torchrun": "callback", "arguments": [place]}, stand_in()
+    config, model = CONFIG | {"torchrun": "callback", "arguments": [place]}, new_state()
 
     script.load_data("data", config)
-    script.train(model, None, config)
+    script.train(model, config)
     script.finish(model)
 
-    assert model.state_dict()[NAME].item() == 2
+    assert model[NAME].item() == 2
     assert program.site.ranks == 1
     assert "Rank 1 of 2: The script failed: AssertionError: only here" in program.site.why_one_rank
 

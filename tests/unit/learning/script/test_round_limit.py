@@ -13,7 +13,7 @@ from node.learning.script.batching import begin_round, end_rounds
 from node.learning.spec.time_limit import TIME_LIMIT_SETTING, TimeLimit
 from node.learning.spec.variables import SIMULATION_VARIABLE, WORKERS_VARIABLE
 from tests.tools.variants import in_release
-from tests.unit.learning.script.test_program import CONFIG, NAME, script, stand_in
+from tests.unit.learning.script.test_program import CONFIG, NAME, new_state, script
 
 pytestmark = pytest.mark.tier("ci")
 __all__ = ["script"]
@@ -136,13 +136,13 @@ def test_the_recipes_limit_reaches_the_script(script, tmp_path, monkeypatch, bat
     monkeypatch.setenv(WORKERS_VARIABLE, str(ranks))
     config = CONFIG | {TIME_LIMIT_SETTING: TimeLimit(seconds=4, steps_min=1), "torchrun": "optional"}
     program.site.model_round = 0
-    model = stand_in()
+    model = new_state()
     script.load_data("data", config)
 
-    script.train(model, None, config)
+    script.train(model, config)
 
     assert program.site.ranks == ranks
-    assert model.state_dict()[NAME].item() == 1 + steps
+    assert model[NAME].item() == 1 + steps
     assert (round_limit.UNUSED in program.site.warnings) == (steps == 10)
 
 
@@ -158,7 +158,7 @@ def test_a_check_finds_a_script_that_fails_only_at_the_limit(script, tmp_path, b
     (tmp_path / "program/training-script/train.py").write_text(SCRIPT.replace("BATCHES", batches))
     config = CONFIG | {TIME_LIMIT_SETTING: TimeLimit(seconds=4, steps_min=2)}
     script.load_data("data", config)
-    script.train(stand_in(), None, config)
+    script.train(new_state(), config)
 
     warnings = script.check_time_limit(2)
 

@@ -11,7 +11,8 @@ from node.base.ml.ports import LearnerError
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.evaluation.scoring import report_on
-from node.learning.export.state_dict import to_torch_format, write_state_dict
+from node.learning.export.state_dict import write_state_dict
+from node.learning.export.torch_format import to_torch_format
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import pooled_layers, write_preprocessing
 from node.learning.spec.statistics import Scaling

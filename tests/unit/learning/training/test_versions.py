@@ -12,7 +12,8 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
 from node.learning.program.catalog import builtin_programs
 from node.learning.program.instance import restart_program
-from node.learning.program.loader import build, unload_program
+from node.learning.program.loader import unload_program
+from node.learning.program.modules import build
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training import start_model

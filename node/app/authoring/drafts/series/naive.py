@@ -13,12 +13,12 @@ from node.learning.data.arrays import Floats
 from node.learning.data.history.rules import LAST, best_rules, candidate_rules
 from node.learning.data.history.series import Series
 from node.learning.data.history.steps import drawn_steps, leads_of
-from node.learning.data.holdout import HOLDOUT_DIVISOR
 from node.learning.data.split import periods
 from node.learning.data.timeline import Timeline
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.history import UNIT_MIN, History, Naive, Rule
 from node.learning.spec.spans import Span, length_of, span_of
+from node.learning.spec.split_rule import HOLDOUT_DIVISOR
 
 UNIT_SHARE_MIN: Final = 1e-6
 """Differences below this share of the rule's usual error don't matter, however many digits the label has."""

@@ -1,0 +1,91 @@
+"""PyTorch reads what Lepton writes without it."""
+
+import io
+import zipfile
+
+import numpy as np
+import pytest
+import safetensors.torch
+import torch
+
+from node.base.ml.ports import LearnerError
+from node.learning.export.torch_format import to_torch_format
+from node.learning.script.export.state_dict import stored_state_dict
+from node.learning.script.layout import Layout
+from node.learning.training.state_file import encode_state
+
+DTYPES = (
+    "float64 float32 float16 bfloat16 int64 int32 int16 int8 uint8 bool complex64 uint64 uint32 uint16 "
+    "float8_e4m3fn float8_e4m3fnuz float8_e5m2 float8_e5m2fnuz"
+)
+SHAPES = [(), (0,), (2, 0, 3), (5,), (2, 3, 4)]
+
+
+def bits(value):
+    return value.dtype, value.shape, value.stride(), value.reshape(-1).view(torch.uint8).tolist()
+
+
+@pytest.mark.parametrize("mmap", [False, True])
+def test_torch_loads_every_type_and_shape(tmp_path, mmap):
+    state = {
+        f"{dtype}.é{index}": torch.arange(1, int(np.prod(shape)) + 1).to(getattr(torch, dtype)).reshape(shape)
+        for dtype in DTYPES.split()
+        for index, shape in enumerate(SHAPES)
+    }
+    extra = {"name": "x", "again": ["x", 1.5, None, True, {"name": 2**70}]}
+    (tmp_path / "model.pt").write_bytes(to_torch_format(encode_state(state | {"_extra_state": extra})))
+
+    loaded = torch.load(tmp_path / "model.pt", weights_only=True, mmap=mmap)
+
+    assert loaded.pop("_extra_state") == extra
+    assert list(loaded) == sorted(state)
+    assert {name: bits(value) for name, value in loaded.items()} == {name: bits(value) for name, value in state.items()}
+    assert all(value.data_ptr() % 64 == 0 for value in loaded.values())
+    assert not any(value.requires_grad for value in loaded.values())
+
+
+def test_records_with_zip64_headers_load_and_are_aligned(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.learning.export.torch_format._ZIP64_BYTES_MIN", 0)
+    (tmp_path / "model.pt").write_bytes(to_torch_format(encode_state({"weight": torch.arange(3.0)})))
+
+    weight = torch.load(tmp_path / "model.pt", mmap=True)["weight"]
+
+    assert weight.tolist() == [0, 1, 2]
+    assert weight.data_ptr() % 64 == 0
+
+
+def test_a_name_cannot_add_code_or_records():
+    name = "\ncos\nsystem\n../x"
+
+    file = to_torch_format(encode_state({name: torch.ones(1)}))
+
+    assert list(torch.load(io.BytesIO(file), weights_only=True)) == [name]
+    assert zipfile.ZipFile(io.BytesIO(file)).namelist() == [
+        f"archive/{record}" for record in ("data.pkl", "byteorder", "data/0", "version")
+    ]
+
+
+@pytest.mark.parametrize(
+    "content", [b"", encode_state({"weight": torch.ones(2)})[:-1], safetensors.torch.save({}, {"extra_state": "[1]"})]
+)
+def test_an_invalid_state_dict_is_refused(content):
+    with pytest.raises(LearnerError, match="sent an invalid state dict"):
+        to_torch_format(content)
+
+
+@pytest.mark.parametrize("dtype", ["bfloat16", "float16", "float32", "float64"])
+def test_a_scripts_tensors_are_rounded_to_their_type_as_torch_does(dtype):
+    # Every finite upper half, with lower halves around the ties of both 16-bit types.
+    lower = [0, 1, 0x0FFF, 0x1000, 0x1001, 0x3000, 0x7FFF, 0x8000, 0x8001, 0xFFFF]
+    values = (np.arange(1 << 16)[:, None] << 16 | lower).astype(np.uint32).view(np.float32)
+    values = values[np.isfinite(values)]
+    averaged = {"weight": values, "scale": np.array(1 / 3, np.float32)}
+    types = {name: f"{dtype}{list(array.shape)}" for name, array in averaged.items()}
+    own = {"head": torch.tensor([0.1, 3]).bfloat16()}
+    layout = Layout(types, {}, {"tied": "weight"}, ["head"], ["num_batches_tracked"], None, True)
+
+    state = safetensors.torch.load(stored_state_dict(layout, averaged, safetensors.torch.save(own)))
+
+    expected = {name: torch.from_numpy(array).to(getattr(torch, dtype)) for name, array in averaged.items()}
+    expected |= own | {"tied": expected["weight"], "num_batches_tracked": torch.tensor(0)}
+    torch.testing.assert_close(state, expected, rtol=0, atol=0)
