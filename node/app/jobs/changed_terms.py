@@ -19,9 +19,10 @@ from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.jobfile import FILE_TERMS, JobFile, check_document
 from node.app.authoring.files.overrides import apply_settings
 from node.app.authoring.files.protection_tables import aggregation_as_json
+from node.app.authoring.files.recipe_size import ledger_json
 from node.base.messages import Message
 from node.learning.spec.families import INITIAL_ARRAYS
-from node.learning.spec.job import JobSpec, ledger_json
+from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import CHANGES_SINCE
 from node.learning.spec.statistics import trained_batch_rows

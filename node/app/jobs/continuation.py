@@ -7,6 +7,7 @@ from typing import Any
 
 from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.protection_tables import default_minimum, narrow_bits
+from node.app.authoring.files.recipe_size import ledger_json
 from node.app.authoring.files.tree_job import sums_of
 from node.app.consent.entries.job_claims import has_foreign_files
 from node.app.folder.program_files import shared_store
@@ -26,7 +27,7 @@ from node.core.permits import Journal, Kind, Name
 from node.engine.training.files import OPTIMIZER_SUFFIX, file_digest
 from node.engine.training.starts import stage_start
 from node.learning.spec.families import ESTIMATORS_MAX
-from node.learning.spec.job import JobSpec, ledger_json
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_forest, optimizer_digest, start_of
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.server_optimizers import optimizer_of

@@ -10,6 +10,7 @@ from pydantic import ValidationError
 from node.app.authoring.files.forecast_job import why_series_too_new
 from node.app.authoring.files.job_proposal import JobProposal
 from node.app.authoring.files.jobfile import DEADLINE_MS
+from node.app.authoring.files.recipe_size import ledger_json
 from node.app.authoring.files.typical_values import why_typical_too_new
 from node.app.folder.program_files import extra_files_of
 from node.app.folder.settings import Folder, read_settings
@@ -22,7 +23,7 @@ from node.base.ml.selection import LOSS
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start
 from node.learning.spec.evaluation import EvaluationSettings
-from node.learning.spec.job import JobSpec, ledger_json
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, start_of
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import Metric, Start

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from node.app.authoring.files.recipe_size import ledger_json
 from node.app.folder.program_files import extra_files_of, make_shared_folder
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs, local_learner
@@ -23,7 +24,7 @@ from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.engine.training.starts import stage_start
 from node.learning.program.start_recipe import with_start
 from node.learning.spec.first_range import first_exponent
-from node.learning.spec.job import JobSpec, ledger_json
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, is_finite, is_model, open_start, start_of
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import declared_length

@@ -394,13 +394,6 @@ class JobSpec:
             raise LearnerError(f"The recipe has {size} bytes; at most {RECIPE_BYTES_MAX} are allowed.")
 
 
-def ledger_json(recipe: Recipe) -> bytes:
-    """Encode a recipe for a proposal. The defaults of its columns are omitted, because they can double its size."""
-    columns = [column.model_dump(exclude_defaults=True) for column in recipe.columns]
-    fields = recipe.model_dump()
-    return canonical_json(fields | {"columns": columns} if columns else fields)
-
-
 def _column_name(value: object) -> str | None:
     # A name with control characters makes the recipe invalid, and must not be printed.
     return value if isinstance(value, str) and not unsafe_character(value) else None

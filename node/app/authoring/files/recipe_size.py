@@ -1,4 +1,4 @@
-"""Checks that the ledger and all members accept the size of a job's recipe."""
+"""Keeps a job's recipe within the sizes that the ledger and all members accept."""
 
 from typing import Final
 
@@ -12,18 +12,30 @@ _EXPANDED_BYTES_MAX: Final = 48 * 1024
 _ADVICE: Final = "Remove columns or categories, or shorten their names"
 
 
+def ledger_json(recipe: Recipe) -> bytes:
+    """Encode a recipe for a proposal. Its columns lose their defaults if the ledger has no room for them."""
+    fields = recipe.model_dump()
+    if _ledger_bytes(canonical_json(fields)) > RECIPE_BYTES_MAX:
+        fields["columns"] = [column.model_dump(exclude_defaults=True) for column in recipe.columns]
+    return canonical_json(fields)
+
+
 def require_recipe_size(encoded: bytes) -> None:
     """Raise `ValueError` if the ledger would reject this recipe."""
-    # A source that is named by its digest is removed from the recipe before the proposal.
-    if (size := len(JobSpec.lenient(encoded).for_ledger())) > RECIPE_BYTES_MAX:
+    if (size := _ledger_bytes(encoded)) > RECIPE_BYTES_MAX:
         raise ValueError(f"the recipe has {size:,} bytes; the limit is {RECIPE_BYTES_MAX:,}. {_ADVICE}")
 
 
 def why_size_too_new(recipe: Recipe, protocol: int) -> str:
     """Why some members of a network at this protocol version may be unable to run the recipe; otherwise empty."""
-    if protocol >= WIDE_RECIPES_SINCE or len(canonical_json(recipe.model_dump())) <= _EXPANDED_BYTES_MAX:
+    if protocol >= WIDE_RECIPES_SINCE or _ledger_bytes(canonical_json(recipe.model_dump())) <= _EXPANDED_BYTES_MAX:
         return ""
     return (
         f"a job with so many columns needs protocol version {WIDE_RECIPES_SINCE}, and the network has {protocol}. "
         f"{_ADVICE}, or run `lepton network upgrade`"
     )
+
+
+def _ledger_bytes(encoded: bytes) -> int:
+    """A source that is named by its digest is removed from the recipe before the proposal."""
+    return len(JobSpec.lenient(encoded).for_ledger())

@@ -19,10 +19,11 @@ from node.app.authoring.drafts.columns import Input
 from node.app.authoring.drafts.job import JobDraft, JobDraftError, draft_from_rows
 from node.app.authoring.drafts.series import SeriesOptions
 from node.app.authoring.files.jobfile import JobFile, JobFileError
+from node.app.authoring.files.recipe_size import ledger_json
 from node.app.authoring.files.studyfile import new_study, read_study_file, study_text
 from node.base.messages import has_code
 from node.learning.spec.families import TABULAR, TREES
-from node.learning.spec.job import JobSpec, ledger_json
+from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
 from node.ledger.contracts.training.types import RECIPE_BYTES_MAX
 from node.tables import TableError, file_source
@@ -70,7 +71,8 @@ def proposed(folder, draft, protocol=8, epsilon=None):
     recipe = JobSpec.parse(proposal.terms.recipe).recipe
     assert JobSpec.parse(canonical_json(recipe.model_dump())).recipe == recipe
     assert JobSpec.parse(ledger_json(recipe)).recipe == recipe
-    assert len(ledger_json(recipe)) + 1_000 < RECIPE_BYTES_MAX
+    assert len(proposal.terms.recipe) + 1_000 < RECIPE_BYTES_MAX
+    assert len(ledger_json(recipe)) <= RECIPE_BYTES_MAX
     return recipe
 
 
