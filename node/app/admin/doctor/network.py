@@ -85,10 +85,15 @@ def _why_unconnected(snapshot: Snapshot, daemon: DaemonInfo, peer: PeerInfo) -> 
         # Only its own doctor can tell what is wrong with its address.
         advice = f"{ask}. If that finds no fault, see area 'ports' here, and check the firewalls between the two of you"
         return f"{reason}, but neither of you accepts the other's connections", advice
-    if any(other.connected for other in daemon.peers):
+    if not any(other.connected for other in daemon.peers):
+        return reason, f"{ask}; at least one of you must be able to reach the other"
+    out_of_reach = [other for other in daemon.peers if not other.connected and not other.linked_with]
+    if len(out_of_reach) == 1:
         advice = "ask its operator to start the daemon, or to run lepton doctor if it is running"
-        return f"{reason}. It seems to be offline, as no other peer has a link to it", advice
-    return reason, f"{ask}; at least one of you must be able to reach the other"
+        return f"{reason}. It seems to be offline or cut off, as no other peer has a link to it", advice
+    # From one side of a split, the other side looks the same as machines that are down.
+    advice = "ask its operator whether the daemon is running. If it is, check the routes and firewalls between you"
+    return f"{reason}. No connected peer reaches it either, so it is down or the network is split", advice
 
 
 def _unknown_certificate(snapshot: Snapshot, daemon: DaemonInfo) -> tuple[str, str]:

@@ -176,6 +176,7 @@ ONLINE = gone("dot", linked_with=("bob",))
 UNKNOWN_CERTIFICATE = "Tls handshake failed: CERTIFICATE_VERIFY_FAILED: unable to get local issuer certificate: OK"
 LINKS = {
     "offline": (gone("dot"), "seems to be offline", "start the daemon"),
+    "split": (gone("cid", "dot"), "or the network is split", "routes and firewalls"),
     "both behind NAT": (with_daemon(ONLINE, reached_by=FAILED), "neither of you accepts", "area 'ports'"),
     "one pair blocked": (with_daemon(ONLINE, reached_by={"bob": (OPEN.address,)}), "It is online", "firewall"),
     "no peer to ask": (gone("bob", "cid", "dot"), "Connection refused", "at least one of you"),

@@ -29,6 +29,26 @@ def test_a_clock_that_was_set_is_noticed_after_two_windows():
     assert (before, clock.ahead_ms(wall_ms=10_000 + 2 * window_ms, mono_s=2 * CLOCK_WINDOW_S)) == (5_000, 1)
 
 
+@pytest.mark.parametrize("wrong_ms", [300_000, -300_000])
+def test_a_corrected_clock_shows_within_two_frames_of_an_idle_peer(wrong_ms):
+    clock, estimates = PeerClock(), []
+    for second, offset_ms in ((0, wrong_ms), (5, 0), (10, 0)):
+        wall_ms = 10_000_000 + 1_000 * second
+        clock.heard(sent_ms=wall_ms + offset_ms, mono_s=second)
+        estimates.append(clock.ahead_ms(wall_ms=wall_ms, mono_s=second))
+
+    assert (estimates[0], estimates[-1]) == (wrong_ms, 0)
+
+
+def test_a_minute_of_delayed_frames_does_not_make_a_peer_seem_behind():
+    clock = PeerClock()
+    clock.heard(sent_ms=10_000_000, mono_s=0)
+    for second in range(5, 65, 5):
+        clock.heard(sent_ms=10_000_000 + 1_000 * second - 3_000, mono_s=second)
+
+    assert clock.ahead_ms(wall_ms=10_060_000, mono_s=60) == 0
+
+
 @pytest.mark.parametrize("jump_ms", [3_600_000, -3_600_000])
 def test_a_jump_of_the_own_clock_shows_at_once_whether_or_not_a_frame_has_arrived_since(jump_ms):
     quiet, heard = PeerClock(), PeerClock()
