@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from node.edge.rpc import DaemonRefused as DaemonRefused
     from node.edge.rpc import DaemonUnreachable as DaemonUnreachable
     from node.edge.rpc import OperatorError as OperatorError
+    from node.edge.rpc import OutcomeUnknown as OutcomeUnknown
     from node.learning.script.batching import batches as batches
     from node.learning.script.environment import ScriptError as ScriptError
     from node.learning.script.environment import data_path as data_path
@@ -94,6 +95,7 @@ _MODULES: Final[dict[str, str]] = {
     "OperatorError": "node.edge.rpc",
     "OperatorRefusal": "node.api",
     "Outcome": "node.api",
+    "OutcomeUnknown": "node.edge.rpc",
     "Practice": "node.api.practice",
     "ProgramRefused": "node.app.tasks.allowlist",
     "QueryBlocked": "node.api",

@@ -33,6 +33,7 @@ from node.edge.rpc import (
     OperatorError,
     OperatorRefusal,
     Outcome,
+    OutcomeUnknown,
 )
 
 __all__ = [
@@ -48,6 +49,7 @@ __all__ = [
     "OperatorError",
     "OperatorRefusal",
     "Outcome",
+    "OutcomeUnknown",
     "QueryBlocked",
     "QueryFailed",
     "Question",

@@ -2,6 +2,7 @@
 
 OperatorError            a call to the daemon failed
 ├── DaemonUnreachable    the daemon is not running or not responding
+│   └── OutcomeUnknown   a reply was lost, so the call may have taken effect
 ├── DaemonRefused        the daemon refused the call
 └── NotAccepted          the transaction was refused, or is not in a block yet
 InvalidArgument          an argument is invalid
@@ -33,6 +34,7 @@ EXCEPTION_MODULES: Final = {
     "ModelCardError": "node.app.documents.modelcard",
     "NeedsServer": "node.api.remote.errors",
     "OperatorError": "node.edge.rpc",
+    "OutcomeUnknown": "node.edge.rpc",
     "ProgramRefused": "node.app.tasks.allowlist",
     "RemoteError": "node.api.remote.errors",
     "RulesFileError": "node.app.authoring.files.rules.errors",

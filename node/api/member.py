@@ -43,8 +43,8 @@ class Member:
     """A client for one member. Most methods need the member's daemon to be running.
 
     Methods that publish a transaction wait for its block and return its `Outcome`. They raise `NotAccepted` if it is
-    refused or still pending, and `DaemonUnreachable` if the daemon is down. All errors derive from `ExplainedError` or
-    `OSError`.
+    refused or still pending, and `DaemonUnreachable` if the daemon is down. If it may have sent the transaction before
+    that, the error is its subclass `OutcomeUnknown`. All errors derive from `ExplainedError` or `OSError`.
 
     Args:
         folder: The member's folder.

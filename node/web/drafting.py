@@ -14,7 +14,7 @@ from typing import Any, Final, cast
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from node.api import InvalidArgument, Member, NotAccepted, Outcome
+from node.api import InvalidArgument, Member, NotAccepted, Outcome, OutcomeUnknown
 from node.api.shapes import Job
 from node.app.authoring.files.jobfile import JobFile, Warn, read_job_file
 from node.app.authoring.files.program_table import names_local_file
@@ -109,7 +109,7 @@ async def propose(request: Request, member: Member, draft: str, **form: Any) -> 
         outcome = await member.jobs.propose_prepared(document, accept=form.get("accept", ()))
     except ExplainedError as error:
         is_pending = isinstance(error, NotAccepted) and not error.outcome.final
-        if is_pending or isinstance(error, Unconfirmed):
+        if is_pending or isinstance(error, Unconfirmed | OutcomeUnknown):
             raise
         drafts.keep(replace(changed, error=without_paths(request, str(error))))
         raise NotProposed(changed) from error

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from starlette.requests import Request
 
-from node.api import NotAccepted, Question
+from node.api import NotAccepted, OutcomeUnknown, Question
 from node.api.data_results import Erased, Excluded, Removed, erasure_summary, exclusion_summary, rebuild_summary
 from node.api.joining import Invited
 from node.api.network import Vote
@@ -93,6 +93,10 @@ def failure_page(form: Submission, error: Exception) -> PageData:
         why = Message.of("The ledger has not answered yet. The action may still take effect, so don't repeat it.")
         facts: dict[str, Any] = {"why": why, "remarks": remarks, "back": form.back.replace("{id}", "")}
         return PageData("outcome.html", "Not in a block yet", facts)
+    if isinstance(error, OutcomeUnknown):
+        why = Message.of("The daemon did not answer. The action may still take effect, so check before you repeat it.")
+        facts = {"why": why, "remarks": remarks, "back": form.back.replace("{id}", "")}
+        return PageData("outcome.html", "Outcome unknown", facts)
     if isinstance(error, DaemonRefused) and approves:
         # The client has already removed the upload that it added to the vault.
         remarks = [remark for remark in remarks if not _suggests_removal(remark)]

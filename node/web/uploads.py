@@ -16,7 +16,7 @@ import anyio
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import PlainTextResponse, Response
 
-from node.api import InvalidArgument, NotAccepted
+from node.api import InvalidArgument, NotAccepted, OutcomeUnknown
 from node.app.operations.arguments import UPLOADS_MAX
 from node.base.errors import ExplainedError
 from node.base.messages import Message
@@ -150,7 +150,7 @@ class Uploads:
             yield
         except BaseException as error:
             # The ledger's refusal comes after the files are stored.
-            if not isinstance(error, NotAccepted):
+            if not isinstance(error, NotAccepted | OutcomeUnknown):
                 self._charged -= charge
                 charge = Counter()
             raise

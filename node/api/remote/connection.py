@@ -27,7 +27,7 @@ from node.base.findings.acceptance import ACCEPTED
 from node.base.message_layouts import with_layouts
 from node.base.messages import Message, edited
 from node.base.text import is_text
-from node.edge.rpc import DaemonUnreachable
+from node.edge.rpc import DaemonUnreachable, OutcomeUnknown
 
 REPLY_BYTES_MAX: Final = 64 << 20
 CHUNK_BYTES: Final = 1 << 20
@@ -145,7 +145,7 @@ class Connection:
             return reply
         reply = await self._follow(reply, None)
         if _is_unknown_call(reply):
-            raise DaemonUnreachable(f"{self.login.url} no longer knows the call, and may have restarted. {_CHECK}")
+            raise OutcomeUnknown(f"{self.login.url} no longer knows the call, and may have restarted. {_CHECK}")
         return reply
 
     async def _deliver(self, method: str, arguments: Mapping[str, Any]) -> _Reply:
@@ -175,8 +175,8 @@ class Connection:
             age_s = max(time.monotonic() - sent_s, time.time() - sent_at)
             if age_s >= reply["error"].get("remembered_s", 0):
                 cause = "The server has no record of the call: it has restarted, or is older than this client"
-                raise DaemonUnreachable(f"{lost}. {cause}. {_CHECK}") from lost
-        raise DaemonUnreachable(f"{lost}. {_CHECK}") from lost
+                raise OutcomeUnknown(f"{lost}. {cause}. {_CHECK}") from lost
+        raise OutcomeUnknown(f"{lost}. {_CHECK}") from lost
 
     async def _follow(self, reply: _Reply, sink: tuple[BinaryIO, int] | None) -> _Reply:
         """Poll until the call has finished."""
@@ -211,7 +211,7 @@ class Connection:
             raise
         except DaemonUnreachable as failure:
             advice = later if query else "The server continues, so check the result before you try again"
-            raise DaemonUnreachable(f"lost the connection to {self.login.url}. {advice}") from failure
+            raise OutcomeUnknown(f"lost the connection to {self.login.url}. {advice}") from failure
 
     async def _post(self, path: str, sink: tuple[BinaryIO, int] | None, **request: Any) -> _Reply:
         """Send one request. A successful reply goes to `sink`, if there is one."""

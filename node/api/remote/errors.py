@@ -7,7 +7,7 @@ from node.api.errors import EXCEPTION_MODULES, InvalidArgument, NotAccepted, Que
 from node.api.http import shapes
 from node.base.errors import ExplainedError
 from node.edge.rpc import OperatorError, Outcome
-from node.edge.rpc.errors import refusal_error
+from node.edge.rpc.errors import OUTCOME_UNKNOWN, OutcomeUnknown, refusal_error
 
 
 class RemoteError(OperatorError):
@@ -40,6 +40,8 @@ def exception_of(error: shapes.Error) -> ExplainedError:
     kind, message = error["type"], error["message"]
     if kind == "NotAccepted" and "outcome" in error:
         return NotAccepted(outcome_of(error["outcome"]))
+    if error.get("code") == OUTCOME_UNKNOWN:
+        return OutcomeUnknown(message, str(error.get("fields", {}).get("transaction", "")))
     if kind == "QueryBlocked":
         blocked = QueryBlocked(error.get("query", ""), error.get("rule", ""), "")
         blocked.args = (message,)

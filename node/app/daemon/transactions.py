@@ -13,6 +13,7 @@ from node.app.daemon.auditor import Auditor
 from node.app.daemon.transaction_log import subject
 from node.base.types import Digest
 from node.edge.rpc import OperatorRefusal, Outcome
+from node.edge.rpc.awaited import announce
 from node.engine.loop import Engine, SubmissionRefused
 from node.engine.submitter import Submitter
 from node.ledger.contracts import membership
@@ -70,6 +71,7 @@ class Transactions:
 
     async def wait(self, id_: Digest, contract: str, method: str, payload: bytes, wait_s: float) -> Outcome:
         """Wait for the block of a transaction that was sent."""
+        announce(id_)
         try:
             async with asyncio.timeout(wait_s):
                 record = await self.engine.final(id_)

@@ -1,7 +1,7 @@
 """The operator API, which controls a running daemon over a Unix socket in the member's folder."""
 
 from node.base.extras import optional_imports
-from node.edge.rpc.errors import DaemonRefused, DaemonUnreachable, OperatorError
+from node.edge.rpc.errors import DaemonRefused, DaemonUnreachable, OperatorError, OutcomeUnknown
 from node.edge.rpc.types import AWAITS_SECOND, LISTED_MAX, PENDING, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
 
 with optional_imports("grpc"):
@@ -21,5 +21,6 @@ __all__ = [
     "OperatorRefusal",
     "OperatorServer",
     "Outcome",
+    "OutcomeUnknown",
     "StudyOptions",
 ]

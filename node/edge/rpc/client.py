@@ -13,12 +13,14 @@ import grpc
 from node import __version__
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.message_layouts import decode_layouts
+from node.base.messages import Message
 from node.base.ownership import whose
 from node.edge.rpc.actor import caller, to_metadata
+from node.edge.rpc.awaited import TRANSACTION_KEY
 from node.edge.rpc.calls import Calls, LinkageCalls, StudyCalls
 from node.edge.rpc.data_shapes import Arrival
 from node.edge.rpc.declaration import CALL_TIMEOUT_S, Call, declaration_of
-from node.edge.rpc.errors import DaemonUnreachable, OperatorError, refusal_error
+from node.edge.rpc.errors import OUTCOME_UNKNOWN, DaemonUnreachable, OperatorError, OutcomeUnknown, refusal_error
 from node.edge.rpc.inbox_shapes import InboxEntry
 from node.edge.rpc.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview
 from node.edge.rpc.purge_shapes import Purge
@@ -28,6 +30,9 @@ from node.edge.rpc.socket import socket_path
 from node.edge.rpc.study_shapes import QueryResult, StudyReview
 from node.edge.rpc.topics import Topic
 from node.edge.rpc.types import LAYOUTS_KEY, RELEASE_KEY, BlockOutcome, Outcome, StudyOptions
+
+_NEVER_CONNECTED = "failed to connect to all addresses"
+"""How gRPC reports a call that it has not sent. After any other failure, the daemon may have received it."""
 
 
 class OperatorClient:
@@ -41,6 +46,8 @@ class OperatorClient:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
+        self._accepted = ""
+        """The id of the last transaction of this client that the ledger has accepted."""
         self._channel = grpc.aio.insecure_channel(
             f"unix:{socket_path(folder)}",
             options=[
@@ -290,8 +297,24 @@ class OperatorClient:
         try:
             reply = await self._stub.Invoke(request, timeout=declared.timeout_s, metadata=_metadata())
         except grpc.aio.AioRpcError as error:
-            raise _to_operator_error(self._folder, error) from error
-        return declared.result(_document(reply))
+            raise self._failure(declared, error) from error
+        result = declared.result(_document(reply))
+        if isinstance(result, Outcome) and result.accepted:
+            self._accepted = result.id
+        return result
+
+    def _failure(self, declared: Call, error: grpc.aio.AioRpcError) -> OperatorError:
+        """The error of a call. It never lets a transaction that may have been sent look unsent."""
+        transaction = str(dict(tuple(error.initial_metadata() or ())).get(TRANSACTION_KEY, ""))
+        has_crashed = bool(transaction) and error.code() is grpc.StatusCode.UNKNOWN
+        if has_crashed or (declared.submits and _is_reply_lost(error)):
+            return _outcome_unknown(transaction)
+        failure = _to_operator_error(self._folder, error)
+        if not (self._accepted and isinstance(failure, DaemonUnreachable)):
+            return failure
+        # A command may fail after its transaction, such as while it reads what that has created.
+        template = "{error}\nBefore that, the ledger accepted transaction {transaction}, so don't repeat that step."
+        return DaemonUnreachable(Message.of(template, error=failure, transaction=self._accepted))
 
 
 def query_blocking[T](folder: Path, topic: Topic[T]) -> T:
@@ -313,6 +336,31 @@ def _document(reply: operator_pb2.Json) -> Any:
 def _metadata() -> tuple[tuple[str, str | bytes], ...]:
     """What each call carries besides its arguments."""
     return ((RELEASE_KEY, __version__), *to_metadata(caller()), *remarks_metadata())
+
+
+def _is_reply_lost(error: grpc.aio.AioRpcError) -> bool:
+    if error.code() is grpc.StatusCode.UNAVAILABLE:
+        return _NEVER_CONNECTED not in (error.details() or "")
+    # A daemon that shuts down cancels its calls.
+    return error.code() in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
+
+
+def _outcome_unknown(transaction: str) -> OutcomeUnknown:
+    if transaction:
+        message = Message.error(
+            OUTCOME_UNKNOWN,
+            "the outcome is unknown: the daemon stopped answering after it had sent transaction {transaction}, which "
+            "may take effect for ten minutes. Before you repeat this, let the daemon catch up, and run: "
+            "{lepton chain tx} {transaction}",
+            transaction=transaction,
+        )
+    else:
+        message = Message.error(
+            OUTCOME_UNKNOWN,
+            "the outcome is unknown: the daemon stopped answering, and may have sent a transaction that still takes "
+            "effect. Check that before you repeat this. To see whether the daemon runs: {lepton status}",
+        )
+    return OutcomeUnknown(message, transaction)
 
 
 def _to_operator_error(folder: Path, error: grpc.RpcError) -> OperatorError:

@@ -28,6 +28,11 @@ class Call:
     """Without `self`."""
     timeout_s: float
 
+    @property
+    def submits(self) -> bool:
+        """Whether the call's purpose is a transaction, so that repeating it could take effect twice."""
+        return self.signature.return_annotation in (Outcome, list[Outcome])
+
     def encode(self, *args: Any, **kwargs: Any) -> str:
         """The arguments as JSON."""
         arguments = self.signature.bind(*args, **kwargs).arguments

@@ -2,11 +2,17 @@
 
 OperatorError           also raised as such, if the daemon runs another release
 ├── DaemonUnreachable   the daemon is not running or not responding
+│   └── OutcomeUnknown  it may have received a call that submits a transaction
 └── DaemonRefused       the daemon refused the call
 """
 
+from typing import Final
+
 from node.base.errors import ExplainedError
 from node.base.findings.acceptance import FindingError, unaccepted
+
+OUTCOME_UNKNOWN: Final = "outcome-unknown"
+"""The code of `OutcomeUnknown`."""
 
 
 class OperatorError(ExplainedError):
@@ -15,6 +21,17 @@ class OperatorError(ExplainedError):
 
 class DaemonUnreachable(OperatorError):
     """The daemon is not running or not responding."""
+
+
+class OutcomeUnknown(DaemonUnreachable):
+    """The reply to a call was lost, so it may have taken effect, or still may. Check that before you repeat it.
+
+    `transaction` is the id to give to `Ledger.transaction`, or empty if it is unknown.
+    """
+
+    def __init__(self, message: str, transaction: str = "") -> None:
+        super().__init__(message)
+        self.transaction = transaction
 
 
 class DaemonRefused(OperatorError):

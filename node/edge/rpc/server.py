@@ -3,7 +3,7 @@
 import json
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -15,6 +15,7 @@ from node.base.findings.acceptance import FindingError, accepting
 from node.base.message_layouts import encode_layouts
 from node.base.messages import plain
 from node.edge.rpc.actor import ACTOR, from_metadata
+from node.edge.rpc.awaited import announcing
 from node.edge.rpc.calls import Calls, LinkageCalls, StudyCalls
 from node.edge.rpc.declaration import calls_of
 from node.edge.rpc.remarks import REMARKS, read_accepted, read_remarks
@@ -90,7 +91,7 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
         if request.name not in self._calls:
             await context.abort(grpc.StatusCode.UNIMPLEMENTED, "unknown call")
         call = self._calls[request.name]
-        async with _serving(context):
+        async with _serving(context), announcing(context) if call.submits else nullcontext():
             return _json(await call.run(self._backend, call.decode(request.arguments)))
 
     async def RestoreData(self, request: operator_pb2.RestoreCall, context: Any) -> AsyncIterator[operator_pb2.Json]:

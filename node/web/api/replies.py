@@ -12,7 +12,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
 
-from node.api import DaemonRefused, DaemonUnreachable, NotAccepted, Outcome, QueryBlocked, QueryFailed
+from node.api import DaemonRefused, DaemonUnreachable, NotAccepted, Outcome, OutcomeUnknown, QueryBlocked, QueryFailed
 from node.api.errors import QueryPending
 from node.api.http.documents import meaning_of, reply_of
 from node.app.folder.audit_trail import TrailUnwritable
@@ -75,6 +75,9 @@ def failure(request: Request, error: Exception, notices: Sequence[str] = ()) -> 
             return refusal(error.status_code, error.detail)
         case UploadFailed():
             return refusal(error.status, str(error))
+        case OutcomeUnknown():
+            # Clients of 0.8.0 know only this type. The code tells the two apart.
+            kind, status = "DaemonUnreachable", 503
         case DaemonUnreachable():
             return refusal(503, "The daemon did not answer. The call may have taken effect; check before repeating it.")
         case _ if isinstance(error, SettingsError | TrailUnwritable) or not isinstance(error, ExplainedError):

@@ -1,7 +1,8 @@
 """Declared calls, over a real socket."""
 
+import asyncio
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -10,9 +11,19 @@ import pytest
 
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.messages import Message
-from node.edge.rpc import DaemonRefused, OperatorClient, OperatorError, OperatorRefusal, OperatorServer, Outcome
+from node.edge.rpc import (
+    DaemonRefused,
+    DaemonUnreachable,
+    OperatorClient,
+    OperatorError,
+    OperatorRefusal,
+    OperatorServer,
+    Outcome,
+    OutcomeUnknown,
+)
 from node.edge.rpc.actor import ACTOR, Actor, acting_as
-from node.edge.rpc.declaration import call
+from node.edge.rpc.awaited import announce
+from node.edge.rpc.declaration import call, declaration_of
 from node.edge.rpc.socket import socket_path
 from node.edge.rpc.types import RELEASE_KEY
 
@@ -26,12 +37,23 @@ class Source:
 
 
 class Backend:
+    def __init__(self) -> None:
+        self.is_waiting = asyncio.Event()
+
+    @call()
+    async def hang(self, transaction: bytes) -> Outcome:
+        if transaction:
+            announce(transaction)
+        self.is_waiting.set()
+        return await asyncio.Future[Outcome]()
+
     @call()
     async def echo(self, id_: bytes, sources: Sequence[Source] = (), *, schema: int = 3) -> dict[str, Any]:
         return {"arguments": repr((id_, list(sources), schema)), "actor": ACTOR.get().name, "hint": HINT}
 
     @call()
     async def decide(self, agrees: bool) -> Outcome:
+        announce(b"\xff")
         if not agrees:
             raise OperatorRefusal(HINT)
         return Outcome(b"\xff", True, 7, True, "", "", (HINT,))
@@ -126,3 +148,42 @@ async def test_daemon_that_checks_no_release_gets_no_call(tmp_path: Path) -> Non
         await server.stop(None)
 
     assert type(raised.value) is OperatorError
+
+
+@pytest.mark.parametrize("transaction", [b"\xab" * 32, b""])
+async def test_lost_reply_is_an_unknown_outcome_and_an_unsent_call_is_not(tmp_path: Path, transaction: bytes) -> None:
+    server = OperatorServer(backend := Backend(), tmp_path, [Backend])
+    await server.start()
+    async with OperatorClient(tmp_path) as client:
+        waiting = asyncio.create_task(client.call(Backend.hang, transaction))
+        await backend.is_waiting.wait()
+        # The connection is ordered, so the id has arrived once a later call has its reply.
+        await client.call(Backend.reverse, b"")
+
+        await server.close()
+
+        with pytest.raises(OutcomeUnknown, match="outcome is unknown") as lost:
+            await waiting
+    async with OperatorClient(tmp_path) as client:
+        with pytest.raises(DaemonUnreachable, match="is not responding") as unsent:
+            await client.call(Backend.hang, transaction)
+
+    assert (lost.value.transaction, lost.value.message.code) == (transaction.hex(), "outcome-unknown")
+    assert (f"lepton chain tx {transaction.hex()}" in str(lost.value)) == bool(transaction)
+    assert type(unsent.value) is DaemonUnreachable
+
+
+async def test_time_out_is_an_unknown_outcome(client: OperatorClient) -> None:
+    with pytest.raises(OutcomeUnknown):
+        await client._invoke(replace(declaration_of(Backend.hang), timeout_s=0.01), b"")
+
+
+async def test_failure_after_an_accepted_transaction_names_it(tmp_path: Path) -> None:
+    server = OperatorServer(Backend(), tmp_path, [Backend])
+    await server.start()
+    async with OperatorClient(tmp_path) as client:
+        await client.call(Backend.decide, True)
+        await server.close()
+
+        with pytest.raises(DaemonUnreachable, match="the ledger accepted transaction ff,"):
+            await client.call(Backend.reverse, b"")
