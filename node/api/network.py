@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import zip_longest
 from pathlib import Path
@@ -11,6 +12,7 @@ from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.joining import Invited, Joined, Nearby, card_named, confirm_codes
 from node.api.membership.about import confirm_about
+from node.api.membership.departure import KEEP_RUNNING, wait_until_released
 from node.api.session import Question, Session, accepted, warn_if_slow
 from node.api.shapes import Membership, Motion
 from node.app.admin.refounding.step import Refounding
@@ -20,7 +22,7 @@ from node.app.text.versions import installed_cel_version
 from node.base.codec import decode, encode
 from node.base.messages import Message, has_code
 from node.base.types import Card, Digest, Height, Parameters, PublicKey, is_cel_version
-from node.edge.rpc import Outcome, topics
+from node.edge.rpc import DaemonUnreachable, Outcome, topics
 from node.edge.rpc.calls import Calls
 from node.edge.rpc.shapes import Status
 from node.ledger import protocol
@@ -233,9 +235,20 @@ class Network:
         return await self._vote(membership.Upgrade(version))
 
     async def leave(self) -> Outcome:
-        """Leave the network. Rejoining requires a new admission vote."""
+        """Leave the network. Rejoining requires a new admission vote.
+
+        Returns once the others no longer need this member's vote, so that its daemon can be stopped. If that is not
+        certain within a minute, the outcome has a note that says so.
+        """
         self._session.confirm(Question(words="Leave the network? To rejoin, the members must admit you again."))
-        return await self._session.submit(membership.NAME, "leave", membership.Leave())
+        client, before = self._session.client, None
+        # Without the daemon, the departure is stored for it to send.
+        with suppress(DaemonUnreachable):
+            before = await client.status()
+        outcome = await self._session.submit(membership.NAME, "leave", membership.Leave())
+        if outcome.accepted and before is not None and await wait_until_released(client, before):
+            return outcome
+        return replace(outcome, notes=(*outcome.notes, KEEP_RUNNING))
 
     async def refound(
         self, file: Path | str, *, others: Sequence[str] = (), accept_fork: bool = False, reset_time: bool = False

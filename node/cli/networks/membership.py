@@ -257,7 +257,8 @@ def leave(
 ) -> None:
     """Leave the network.
 
-    To rejoin, the members must vote to admit you again.
+    Waits until the others no longer need your vote. Keep the daemon running until then. To rejoin, the members must
+    vote to admit you again.
 
     Example: lepton network leave --yes
     """
