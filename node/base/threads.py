@@ -3,8 +3,22 @@
 import asyncio
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
-from contextvars import copy_context
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import AbstractContextManager, nullcontext
+from contextvars import ContextVar, copy_context
+from functools import partial
+
+Watch = Callable[[], AbstractContextManager[None]]
+
+WATCH: ContextVar[Watch] = ContextVar("watch", default=nullcontext)
+"""Is entered on the thread, around the work that this task gives to `run_in_thread` or a `WatchedExecutor`."""
+
+
+class WatchedExecutor(ThreadPoolExecutor):
+    """As a loop's default executor, this applies `WATCH` to `asyncio.to_thread`."""
+
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        return super().submit(_watched, WATCH.get(), partial(fn, *args, **kwargs))
 
 
 async def run_in_thread[T](work: Callable[[], T]) -> T:
@@ -12,7 +26,7 @@ async def run_in_thread[T](work: Callable[[], T]) -> T:
 
     Unlike with `asyncio.to_thread`, an interrupted program exits without waiting for the work to finish.
     """
-    return await asyncio.shield(as_awaitable(start_thread(work)))
+    return await asyncio.shield(as_awaitable(start_thread(partial(_watched, WATCH.get(), work))))
 
 
 def start_thread[T](work: Callable[[], T]) -> Future[T]:
@@ -35,3 +49,8 @@ def as_awaitable[T](done: Future[T]) -> asyncio.Future[T]:
     # If the caller is cancelled, nobody awaits the work's error, and asyncio would print its traceback.
     result.add_done_callback(lambda finished: finished.cancelled() or finished.exception())
     return result
+
+
+def _watched[T](watch: Watch, work: Callable[[], T]) -> T:
+    with watch():
+        return work()

@@ -17,6 +17,8 @@ class Capability:
 
     is_joint_work: ClassVar[bool] = False
     """Whether `run` and `on_block` wait until the network has `protocol.OLDEST_WORKING`."""
+    is_watched: ClassVar[bool] = True
+    """Whether a blocking call that makes no progress for minutes is a fault. See `node.engine.watchdog`."""
 
     async def run(self) -> None:
         """Work until cancelled. Raises `OSError` if the disk fails, which ends the daemon.

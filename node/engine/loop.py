@@ -24,6 +24,7 @@ What a failure discards:
 
 - If a vote or a block cannot be written, `run` raises `OSError` and discards the step's remaining effects. So a vote
   that is not on disk is never sent.
+- A write that hangs discards nothing, and holds up all inputs. `watchdog.py` reports it.
 - A crash discards the queued inputs, the waiting callers and the replica's memory. The next run starts from the last
   stored block and the vote log.
 - When a peer is banned, its queued messages are discarded.
@@ -73,6 +74,7 @@ from node.engine.replica import (
     Submitted,
 )
 from node.engine.replica_io import Command, OwnInput
+from node.engine.watchdog import SNAPSHOT_S_MAX, Watchdog
 from node.ledger.errors import LedgerError
 
 INPUTS_PER_TURN = 32
@@ -115,6 +117,8 @@ class Engine:
         on_evidence: OnEvidence,
     ) -> None:
         self.replica = replica
+        self.watchdog = Watchdog()
+        """Knows which write the engine waits for. Its owner must run it."""
         self._store = store
         self._vote_log = vote_log
         self._transport = transport
@@ -319,7 +323,8 @@ class Engine:
                 elif isinstance(effect, PeerFault):
                     self._blame(effect, item)
                 elif isinstance(effect, CommitBlock):
-                    await self._write(effect)
+                    with self.watchdog.writing():
+                        await self._write(effect)
                     now = self._clock.now()  # The write may have taken long.
                     height = effect.certified.block.header.height
                     inputs.append((BlockStored(height), effect))
@@ -328,7 +333,8 @@ class Engine:
                     is_lost = effect.code in LOST and not isinstance(item, SnapshotApplied)
                     self._refuse(effect, is_lost=is_lost)
                 else:
-                    await self._perform(effect)
+                    with self.watchdog.writing():
+                        await self._perform(effect)
         if isinstance(item, SnapshotApplied):
             self._on_commit(self.replica.height, None)
         if isinstance(item, Command):
@@ -344,7 +350,8 @@ class Engine:
         replaced = height > self.replica.height and self.replica.may_reach(height)
         try:
             if replaced:
-                await self._store.replace(base)
+                with self.watchdog.writing(SNAPSHOT_S_MAX):
+                    await self._store.replace(base)
         except (OSError, LedgerError) as error:
             if not done.done():
                 done.set_exception(error)

@@ -24,6 +24,9 @@ ANY_PORT = "127.0.0.1:0"
 class Dashboard(Capability):
     """Serves a member's dashboard. If that fails, the daemon logs a warning and runs without it."""
 
+    is_watched = False
+    """Its threads serve users' requests, which may wait long for a database."""
+
     def __init__(self, folder: Folder, settings: Settings, backend: OperatorBackend) -> None:
         self._folder = folder
         self._settings = settings

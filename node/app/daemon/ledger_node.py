@@ -47,6 +47,7 @@ from node.app.migrations.startup import migrate_files
 from node.app.text.versions import installed_cel_version
 from node.base.crypto import verify
 from node.base.ports import Clock, Writes
+from node.base.threads import WATCH
 from node.base.types import Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
 from node.edge.storage import (
     FileSealer,
@@ -137,12 +138,15 @@ class LedgerNode(ABC):
         """Run all components until cancelled. Raises `OSError` if the disk fails."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.engine.run())
+            group.create_task(self.engine.watchdog.run())
             for capability in self.capabilities:
                 group.create_task(self._run_capability(capability))
 
     async def _run_capability(self, capability: Capability) -> None:
         if capability.is_joint_work:
             await self._has_voted.wait()
+        if capability.is_watched:
+            WATCH.set(partial(self.engine.watchdog.calling, type(capability).__name__))
         await self.supervisor.run(capability)
 
     async def close(self) -> None:
@@ -386,6 +390,8 @@ class LedgerNode(ABC):
 
     def _may_submit(self) -> bool:
         """Whether the ledger accepts this member's transactions for jobs now."""
+        if self.engine.watchdog.has_engine_stalled:
+            return False
         replica = self.engine.replica
         now_ms = later_ms(replica.state, self._clock.now().wall_ms)
         right = signing_right(replica.state, replica.members, self.org, now_ms)

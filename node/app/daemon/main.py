@@ -29,6 +29,7 @@ from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.environment import PRIORITY_VARIABLE
 from node.base.sandbox.seccomp import filter_warning
+from node.base.threads import WatchedExecutor
 from node.base.types import Genesis, OrgId, chain_id
 from node.edge.rpc import OperatorBackend, OperatorServer
 from node.edge.rpc.shapes import Status
@@ -121,6 +122,7 @@ async def _run(
     services: Sequence[MakeService],
     self_check: MakeSelfCheck,
 ) -> None:
+    asyncio.get_running_loop().set_default_executor(WatchedExecutor(thread_name_prefix="asyncio"))
     org = settings.org_id
     proxy = read_proxy(folder.root, settings.network)
 

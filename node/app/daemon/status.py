@@ -9,9 +9,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol, cast
 
 import node
+from node.app.daemon.progress import stall_findings
 from node.app.daemon.voting import votes_count
 from node.base.types import Digest, OrgId
 from node.edge.rpc import shapes
+from node.edge.rpc.types import PROGRESS_AREA
 from node.edge.storage import KeyName, MemberKeys
 from node.edge.telemetry import open_files, resident_mb
 from node.edge.transport import LinkHealth, TransportHealth
@@ -62,6 +64,7 @@ class StatusReader:
     def read(self) -> shapes.Status:
         """The whole status as a JSON object."""
         replica, health = self._engine.replica, self._transport.health()
+        has_stalled = self._engine.watchdog.has_engine_stalled
         return {
             "org": self._org,
             "network": self._network,
@@ -79,7 +82,7 @@ class StatusReader:
             "halted": replica.is_halted and (replica.halt_at, replica.why_incompatible) != (None, None),
             "unfit_because": replica.why_incompatible,
             "diverged_at": replica.diverged_at,
-            "votes": votes_count(self._org, replica, self._keys, health),
+            "votes": not has_stalled and votes_count(self._org, replica, self._keys, health),
             **self._capability_status(),
             "device": self._device(),
             "failures": {part: repr(error)[:FAILURE_CHARACTERS_MAX] for part, error in self._failures.items()},
@@ -108,6 +111,9 @@ class StatusReader:
     def _capability_status(self) -> shapes.CapabilityStatus:
         # Any capability may add fields, so these cannot be checked statically.
         fields = {name: value for capability in self._capabilities for name, value in capability.status().items()}
+        stalls = stall_findings(self._engine.watchdog.stalls())
+        fields["findings"] = [*stalls, *fields.get("findings", ())]
+        fields["problems"] = {PROGRESS_AREA: len(stalls), **fields.get("problems", {})}
         return cast(shapes.CapabilityStatus, fields)
 
     def _peers(self, health: TransportHealth) -> list[shapes.Peer]:

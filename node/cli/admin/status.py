@@ -19,6 +19,7 @@ from node.cli.status_summary import LAG_BLOCKS_MAX, Row, print_status
 from node.cli.verbose import is_verbose
 from node.edge.rpc import OperatorClient
 from node.edge.rpc.shapes import Status
+from node.edge.rpc.types import PROGRESS_AREA
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -59,6 +60,9 @@ def status(context: typer.Context, json: Json = False) -> None:
 async def _status_and_waiting_rows(client: OperatorClient) -> tuple[Status, list[Row] | None]:
     report = await client.status()
     if report.get("admission") is not None:
+        return report, None
+    if report.get("problems", {}).get(PROGRESS_AREA):
+        # The inbox is read from the disk, and would hang too.
         return report, None
     return report, inbox_rows(await client.inbox())
 

@@ -25,6 +25,7 @@ from node.web.notifications.outbox import Outbox
 log = structlog.get_logger()
 
 CHECK_S = 5.0
+READ_S_MAX = 120.0
 RETRY_CHECKS_MAX = 120
 SEPARATE_MAX = 3
 """More events than this share one message."""
@@ -62,8 +63,9 @@ class Notifier(Capability):
             while True:
                 # The operator's socket may not be open yet.
                 with suppress(*EXPLAINED):
-                    events = await current_events(member, self._org)
-                # Damage can make those unreadable, and must still be reported.
+                    async with asyncio.timeout(READ_S_MAX):
+                        events = await current_events(member, self._org)
+                # Damage or a hung disk can make those unreadable, and must still be reported.
                 with suppress(*EXPLAINED):
                     status = await member.status()
                     self._events = [*(events or ()), *finding_events(status), *stalls.events(status, time.monotonic())]

@@ -11,6 +11,7 @@ from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.timestamps import DAY_MS
 from node.app.text.units import counted
 from node.base.messages import Message
+from node.edge.rpc.types import PROGRESS_AREA
 
 FREE_BYTES_LOW = 2 << 30
 FREE_BYTES_MIN = 200 << 20
@@ -113,6 +114,13 @@ def daemon(snapshot: Snapshot) -> Iterator[Finding]:
         if snapshot.folder.is_retired:
             advice = f"this member has retired its chain, so first finish: {snapshot.lepton} network refound FILE"
         yield Finding("daemon", Severity.PROBLEM, "not running", advice)
+
+
+def progress(snapshot: Snapshot) -> Iterator[Finding]:
+    """The parts of the daemon that have stalled. Only the daemon itself can see that."""
+    for finding in () if snapshot.daemon is None else snapshot.daemon.findings:
+        if finding["area"] == PROGRESS_AREA:
+            yield Finding(PROGRESS_AREA, Severity.PROBLEM, finding["says"], finding["advice"])
 
 
 def keys(snapshot: Snapshot) -> Iterator[Finding]:

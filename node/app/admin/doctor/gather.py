@@ -56,6 +56,7 @@ from node.ledger.genesis import verify_genesis
 PROBES = 5
 PROBE_BYTES = 4_096
 RECENT_BLOCKS = 1_000
+PROBES_S_MAX = 60
 MESSAGE_CHARACTERS_MAX = 200
 
 
@@ -65,7 +66,7 @@ async def gather(root: Path, *, tests_gpus: bool = False, is_full: bool = False)
     daemon, failure = await _daemon(root) if _is_running(folder) else (None, None)
     snapshot = await asyncio.to_thread(read_member, folder, settings, daemon)
     snapshot = await run_in_thread(partial(with_damage, snapshot, folder, is_full=is_full))
-    write_ms, write_failure = await asyncio.to_thread(_time_writes, root)
+    write_ms, write_failure = await _probe_disk(root)
     listen = local_address(settings.listen)
     addresses = () if snapshot.card is None else snapshot.card.addresses
     # Try each address only once: every attempt costs the daemon an unfinished TLS handshake.
@@ -315,6 +316,15 @@ def _blocks_per_day(reader: SqliteReader) -> float:
         return 0.0
     span_ms = newest.block.header.time_ms - oldest.block.header.time_ms
     return (top - low) * DAY_MS / span_ms if span_ms > 0 else 0.0
+
+
+async def _probe_disk(root: Path) -> tuple[float | None, str | None]:
+    """Like `_time_writes`, but a disk that hangs doesn't keep the doctor from reporting."""
+    try:
+        async with asyncio.timeout(PROBES_S_MAX):
+            return await run_in_thread(partial(_time_writes, root))
+    except TimeoutError:
+        return None, f"{PROBES} small writes did not finish in {PROBES_S_MAX} s"
 
 
 def _time_writes(root: Path) -> tuple[float | None, str | None]:

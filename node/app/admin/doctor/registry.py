@@ -11,7 +11,7 @@ from node.app.admin.doctor.data import missing_data, released_data
 from node.app.admin.doctor.devices import devices
 from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding
-from node.app.admin.doctor.findings import daemon, disk, folder, keys, training, waiting
+from node.app.admin.doctor.findings import daemon, disk, folder, keys, progress, training, waiting
 from node.app.admin.doctor.inbound import ports
 from node.app.admin.doctor.kernels import kernels
 from node.app.admin.doctor.network import links
@@ -62,6 +62,7 @@ class Store:
 CHECKS: tuple[Check | Store, ...] = (
     Check(folder, watches="folder"),
     Check(daemon, watches="daemon"),
+    Check(progress),
     Store("keys", key_parts),
     Check(keys, watches="keys"),
     Check(twin, watches="keys"),
