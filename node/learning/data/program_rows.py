@@ -8,7 +8,7 @@ from node.base.messages import Message
 from node.base.sandbox.data_watch import watch_opens
 from node.learning.data.placeholder_data import is_placeholder_data
 from node.learning.data.rows import Rows
-from node.learning.data.selection import Placeholders, Selection
+from node.learning.data.selection import Placeholders, Selection, weight_notes
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import config_of, program_function, wrap_program_errors
 from node.learning.spec.recipe import Recipe
@@ -53,7 +53,7 @@ def _script_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
     examples = Selection(counted, counted.used_indices(holds_out=bool(recipe.held_out)))
     if not len(examples):
         raise ProgramError("load_data returned no examples.")
-    return Rows(len(examples), {}, {}, None, (OWN_COUNTS_NOTE,), examples=examples)
+    return Rows(len(examples), {}, {}, None, (*weight_notes(recipe), OWN_COUNTS_NOTE), examples=examples)
 
 
 def _unopened_warning(recipe: Recipe) -> str:

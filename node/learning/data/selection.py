@@ -8,6 +8,7 @@ import numpy as np
 
 from node.learning.data.arrays import Indices, Mask
 from node.learning.program.errors import ProgramError
+from node.learning.spec.recipe import Recipe
 
 
 class Placeholders:
@@ -68,3 +69,10 @@ class Selection:
     def has_own_collate(self) -> bool:
         """Whether a batch's rows may differ from its examples in order or number."""
         return False
+
+
+def weight_notes(recipe: Recipe) -> Iterator[str]:
+    """Say that a program's examples have no weight column, if the job names one."""
+    if recipe.weight is not None:
+        remedy = "weight in `loss`" if recipe.privacy is None else "use class_weights or positive_weight"
+        yield f"the job's weight column {recipe.weight} is ignored, because load_data has no columns: {remedy}"

@@ -9,7 +9,7 @@ from torch.utils.data import DataLoader, IterableDataset, SequentialSampler
 from node.base.messages import Message
 from node.learning.data.batch_format import gets_targets
 from node.learning.data.datasets import Examples
-from node.learning.data.selection import Placeholders
+from node.learning.data.selection import Placeholders, weight_notes
 from node.learning.data.streams import SHUFFLED_STREAM, Stream
 from node.learning.program.helpers import HOOK_PARAMETERS
 from node.learning.program.loader import (
@@ -47,9 +47,7 @@ def usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str
             "the program's functions get targets of shape (batch, 1), as load_data returns them: "
             "check that the outputs have the same shape, or PyTorch broadcasts them silently"
         )
-    if recipe.weight is not None:
-        remedy = "weight in `loss`" if recipe.privacy is None else "use class_weights or positive_weight"
-        yield f"the job's weight column {recipe.weight} is ignored, because load_data has no columns: {remedy}"
+    yield from weight_notes(recipe)
     if isinstance(loaded, Placeholders):
         yield OWN_COUNTS_NOTE
     for name, parameters in HOOK_PARAMETERS.items():
