@@ -116,4 +116,6 @@ def _advice(error: Exception) -> str:
 
 
 if __name__ == "__main__":
+    # Otherwise every full collection, including those at exit, would search all of PyTorch.
+    gc.freeze()
     main()

@@ -345,7 +345,9 @@ def _dense(value: torch.Tensor) -> torch.Tensor:
 def _is_finite(value: torch.Tensor) -> bool:
     """Whether it is finite as float32. `isfinite` needs more memory than its input."""
     flat = value.as_subclass(torch.Tensor).reshape(-1)
-    return all(flat[at : at + _BLOCK_VALUES].float().isfinite().all() for at in range(0, len(flat), _BLOCK_VALUES))
+    blocks = (flat[at : at + _BLOCK_VALUES].float() for at in range(0, len(flat), _BLOCK_VALUES))
+    # A sum is much faster, and is finite only if all its terms are. But it can overflow.
+    return all(block.sum().isfinite() or block.isfinite().all() for block in blocks)
 
 
 def _digest(value: torch.Tensor) -> bytes:

@@ -269,6 +269,7 @@ def test_rounding_errors_from_an_attention_adapter_are_not_a_change(worker):
         (lambda model: setattr(model[1], "bias", nn.Parameter(torch.ones(3))), "reshaped `1.bias`"),
         (lambda model: model[1].add_module("weight_fake_quant", FakeQuantize()), "Train without `prepare_qat`"),
         (lambda model: model[0].weight.data.add_(1e-6), "changed `0.weight`, which was frozen"),
+        (lambda model: model[1].bias.data[:1].fill_(-torch.inf), "NaN or infinite values in `1.bias`"),
         (lambda model: model[1].bias.data.fill_(torch.nan), "NaN or infinite values in `1.bias`"),
         (lambda model: next(lepton.rounds(model, examples=5)), "calls lepton.rounds twice"),
     ],
