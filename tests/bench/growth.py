@@ -21,8 +21,9 @@ from rich.console import Console
 
 from node.api import Member
 from node.app.practice.plan import member_names, partition_rows, read_scenario, write_job
+from node.app.practice.practice import allow_unsandboxed_programs
 from node.app.practice.processes import ClusterError, ProcessCluster
-from node.app.practice.run import allow_unsandboxed_programs, propose_and_approve
+from node.app.practice.run import propose_and_approve
 from node.app.practice.screen import Screen
 from tests.bench.metrics import BYTES_PER_MB, Metric, ratio
 from tests.bench.progress import progress

@@ -1,5 +1,5 @@
 """Runs networks of real daemons on this machine, for `lepton spawn`, scripts and tests.
 
 `processes` starts and stops daemons. `command` implements `lepton spawn`, whose data sets are in `scenarios`.
-`practice` implements `lepton practice`.
+`practice` and `examples` implement `lepton practice`.
 """

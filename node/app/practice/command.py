@@ -31,12 +31,12 @@ from node.app.practice.plan import (
     read_scenario,
     write_job,
 )
+from node.app.practice.practice import allow_unsandboxed_programs
 from node.app.practice.preflight import check_files, check_shares
 from node.app.practice.processes import ClusterError, ProcessCluster
 from node.app.practice.protections import Protections, check, protect
 from node.app.practice.run import (
     Ended,
-    allow_unsandboxed_programs,
     has_scores,
     outputs_note,
     propose_and_approve,

@@ -1,4 +1,4 @@
-"""`lepton practice`: example tables, and a local network whose members hold the user's own data."""
+"""`lepton practice`: a local network whose members hold the user's own data."""
 
 import asyncio
 import contextlib
@@ -7,34 +7,12 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import psutil
-import pyarrow as pa
 
 from node.app.folder.settings import Folder
-from node.app.practice.plan import read_scenario
 from node.app.practice.processes import POLL_S, STOP_S_MAX, ClusterError, ProcessCluster
-from node.app.practice.run import allow_unsandboxed_programs
 from node.base.table_formats import table_suffix
+from node.base.toml_text import setting
 from node.edge.rpc import DaemonUnreachable, OperatorClient
-from node.learning.data.split import write_table
-from node.learning.data.table import read_table
-
-OWNER_COLUMNS = {
-    "credit": "region",
-    "drives": "manufacturer",
-    "flights": "airline",
-    "heart": "hospital",
-    "traffic": "airline",
-}
-"""The scenarios whose data is a plain table, and the name of the column that says whose row it is."""
-
-
-def write_example(name: str, out: Path) -> pa.Table:
-    """Write all members' rows of a scenario in `OWNER_COLUMNS` to one file, and return them."""
-    scenario = read_scenario(name)
-    tables = {org: read_table(scenario.folder / file) for org, file in scenario.files.items()}
-    owned = [table.add_column(0, OWNER_COLUMNS[name], pa.repeat(org, len(table))) for org, table in tables.items()]
-    write_table(rows := pa.concat_tables(owned, promote_options="permissive"), out)
-    return rows
 
 
 async def start_network(root: Path, data: Mapping[str, Path]) -> dict[str, Path]:
@@ -52,6 +30,14 @@ async def start_network(root: Path, data: Mapping[str, Path]) -> dict[str, Path]
     finally:
         cluster.stop()
     return placed
+
+
+def allow_unsandboxed_programs(cluster: ProcessCluster, files: Path | None = None) -> None:
+    """Let the members run the user's own program even if this machine has no sandbox. `files` has its extra files."""
+    extra = "" if files is None else setting("files", str(files.resolve())) + "\n"
+    for org in cluster.orgs:
+        with Folder(cluster.folder(org)).settings.open("a") as settings:
+            settings.write(f"\n[learning]\nunconfined = true\n{extra}")
 
 
 def place_data(data: Path, member: Path) -> Path:

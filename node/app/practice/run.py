@@ -19,7 +19,6 @@ from node.app.practice.screen import Screen, counted, short_path
 from node.app.tasks.allowlist import Programs
 from node.base.findings.acceptance import accepting
 from node.base.messages import has_code
-from node.base.toml_text import setting
 from node.base.types import Digest
 from node.edge.rpc import DaemonRefused, DaemonUnreachable, OperatorClient, Outcome
 from node.edge.rpc.shapes import JobSummary, Status
@@ -40,14 +39,6 @@ class Ended:
     """The statuses of all running members, all at the same height."""
     model: bytes
     model_path: str
-
-
-def allow_unsandboxed_programs(cluster: ProcessCluster, files: Path | None = None) -> None:
-    """Let the members run the user's own program even if this machine has no sandbox. `files` has its extra files."""
-    extra = "" if files is None else setting("files", str(files.resolve())) + "\n"
-    for org in cluster.orgs:
-        with Folder(cluster.folder(org)).settings.open("a") as settings:
-            settings.write(f"\n[learning]\nunconfined = true\n{extra}")
 
 
 async def propose_and_approve(

@@ -49,7 +49,7 @@ def write_data(
     if out.exists():
         raise CommandError(f"{out} already exists; choose another file with --out")
     # Imported here, as below, because it loads torch, which would slow down the help.
-    from node.app.practice.practice import write_example
+    from node.app.practice.examples import write_example
 
     rows = write_example(name.value, out)
     print_text(f"Wrote {len(rows):,} rows and {rows.num_columns} columns to {out}.")

@@ -8,7 +8,8 @@ import pytest
 
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
-from node.app.practice.practice import place_data, write_example
+from node.app.practice.examples import write_example
+from node.app.practice.practice import place_data
 from node.app.practice.processes import ProcessCluster
 from node.learning.data.split import write_table
 

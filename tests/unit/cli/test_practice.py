@@ -5,8 +5,8 @@ import csv
 import pytest
 from typer.testing import CliRunner
 
+from node.app.practice.examples import OWNER_COLUMNS
 from node.app.practice.plan import read_scenario
-from node.app.practice.practice import OWNER_COLUMNS
 from node.cli.local.practice import Example
 from node.cli.main import lepton
 from node.learning.data.table import read_table
