@@ -23,6 +23,7 @@ from tests.bench.catchup import measure_catch_up
 from tests.bench.consensus import measure_consensus
 from tests.bench.daemon import measure_daemon
 from tests.bench.distributed import measure_dask, measure_ddp
+from tests.bench.fixed_costs import measure_testing, measure_tutorial
 from tests.bench.growth import COUNT, measure_growth
 from tests.bench.history import HISTORY_ROWS, measure_history
 from tests.bench.link import LINK_METRICS, LINK_ROUNDS, measure_link
@@ -206,6 +207,18 @@ def _scaling(members: int, kind: str) -> Benchmark:
 PARTS: Mapping[str, Benchmark] = {
     "daemon": Benchmark(("daemon_idle_mb",), lambda place: measure_daemon(place.root)),
     "startup": Benchmark(tuple(COMMANDS), lambda place: measure_startup(place.root)),
+    "fixed-tutorial": Benchmark(
+        ("tutorial_over_0_8",),
+        lambda place: asyncio.to_thread(measure_tutorial, place.root),
+        on_request=True,
+        needs_release=True,
+    ),
+    "fixed-testing": Benchmark(
+        ("test_network_over_0_8",),
+        lambda place: asyncio.to_thread(measure_testing, place.root),
+        on_request=True,
+        needs_release=True,
+    ),
     "simulate": Benchmark(("simulate_over_loop",), lambda place: asyncio.to_thread(measure_simulation, place.root)),
     "consensus": Benchmark(
         ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),

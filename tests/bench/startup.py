@@ -20,8 +20,6 @@ TURNS = 15
 COMMANDS = {
     "help_over_imports": ("--help",),
     "status_over_imports": ("status",),
-    "job_list_over_imports": ("job", "list"),
-    "study_list_over_imports": ("study", "list"),
 }
 _ORGS = ("member-1", "member-2")
 

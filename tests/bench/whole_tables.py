@@ -155,9 +155,13 @@ def _train(cluster: ProcessCluster, tables: Mapping[str, Path], draft_options: S
 
 
 def _daemons_cpu_s(cluster: ProcessCluster) -> float:
+    return family_cpu_s([psutil.Process(cluster.pid(org)) for org in ORGS])
+
+
+def family_cpu_s(daemons: Sequence[psutil.Process]) -> float:
     """The CPU time of the daemons and their descendants, including those that have ended."""
     total_s = 0.0
-    for daemon in (psutil.Process(cluster.pid(org)) for org in ORGS):
+    for daemon in daemons:
         for process in (daemon, *daemon.children(recursive=True)):
             with suppress(psutil.NoSuchProcess):
                 times = process.cpu_times()

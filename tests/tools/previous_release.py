@@ -89,6 +89,8 @@ class PreviousClient(OperatorClient):
 
 
 PREVIOUS = Release("d1f2e36", "0.8.0", 7)
+RELEASE_0_8 = Release("d1f2e36", "0.8.0", 7)
+"""The baseline of the targets for fixed costs."""
 RELEASE_0_5 = Release("8f57c5c", "0.5.0", 4)
 """The baseline of the target for a query's CPU time."""
 RELEASE_0_4 = Release("05d26f6", "0.4.0", 3)
