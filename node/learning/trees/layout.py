@@ -5,6 +5,7 @@ import math
 import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from node.learning.spec.columns import PART_SIZES, Boolean, Categorical, Date
@@ -19,6 +20,7 @@ from node.learning.trees.words import INTEGER_WORDS, REAL_WORDS
 BINS_MAX: Final = 256
 """A feature's bins fit one byte. Bin 0 is for missing values."""
 CATEGORIES_MAX: Final = BINS_MAX - 1
+CACHED_ORDERS_MAX: Final = 128
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +63,7 @@ class Layout:
 
     def sample(self, usable: Sequence[int], tree: int) -> list[int]:
         """Return the sorted features of the forest's tree number `tree`."""
-        order = sorted(usable, key=lambda at: hashlib.sha256(struct.pack("<3Q", self.recipe.seed, tree, at)).digest())
+        order = _shuffled(tuple(usable), self.recipe.seed, tree)
         excess = set([index for index in order if self.is_wide[index]][self._wide_max :])
         return sorted([index for index in order if index not in excess][: self._sample_size(len(usable))])
 
@@ -85,3 +87,9 @@ class Layout:
         categories = sum(len(column.categories) for column in columns) + added
         votes = categories if self.is_contested(categories) else 0
         return 2 + categories + votes + sum(map(edges.counts_max, self.bins))
+
+
+@lru_cache(CACHED_ORDERS_MAX)
+def _shuffled(features: tuple[int, ...], seed: int, tree: int) -> tuple[int, ...]:
+    """Cached, because every level of the tree needs it."""
+    return tuple(sorted(features, key=lambda at: hashlib.sha256(struct.pack("<3Q", seed, tree, at)).digest()))

@@ -5,6 +5,7 @@ in the next. A node without a split passes all its rows to its left child, which
 integer sums and elementwise IEEE operations are used, so every CPU gets the same bits.
 """
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -41,13 +42,13 @@ class Scoring:
 
     def gradient(self, sums: Integers) -> Floats:
         """The gradients in `sums[0]`, shrunk by the L1 penalty."""
-        gradient = sums[0] * float(np.ldexp(1.0, -self.exponents[0]))
+        gradient = sums[0] * math.ldexp(1.0, -self.exponents[0])
         alpha = self.settings.reg_alpha
         return np.asarray(gradient - np.clip(gradient, -alpha, alpha) if alpha else gradient)
 
     def cover(self, sums: Integers) -> Floats:
         """The Hessians in `sums[1]`."""
-        return np.asarray(sums[1] * float(np.ldexp(1.0, -self.exponents[1])))
+        return np.asarray(sums[1] * math.ldexp(1.0, -self.exponents[1]))
 
     def weight(self, sums: Integers) -> Floats:
         """The Newton step. In a pipeline, a node's Hessian can fall below `child_weight` after it was split off."""
@@ -60,8 +61,13 @@ class Scoring:
     def score(self, sums: Integers) -> Floats:
         """Twice the reduction of the loss by the Newton step, or -inf for a node that is too light."""
         gradient, cover = self.gradient(sums), self.cover(sums)
-        scores = np.full(cover.shape, -np.inf)
-        np.divide(gradient * gradient, cover + self.settings.reg_lambda, out=scores, where=cover >= self.child_weight)
+        is_light = cover < self.child_weight
+        # In place and without a mask, because this runs for every bin of every node.
+        cover += self.settings.reg_lambda
+        scores = np.square(gradient, out=gradient)
+        with np.errstate(divide="ignore", invalid="ignore"):
+            scores /= cover
+        np.putmask(scores, is_light, -np.inf)
         return scores
 
     def bounded_weight(self, sums: Integers, bounds: Floats) -> Floats:
@@ -73,7 +79,7 @@ class Scoring:
         if not any(self.directions):
             return self.score(sums)
         step, cover = self.bounded_weight(sums, bounds), self.cover(sums)
-        linear = sums[0] * float(np.ldexp(1.0, -self.exponents[0])) * step + self.settings.reg_alpha * np.abs(step)
+        linear = sums[0] * math.ldexp(1.0, -self.exponents[0]) * step + self.settings.reg_alpha * np.abs(step)
         scores = -2 * linear - (cover + self.settings.reg_lambda) * step * step
         return np.asarray(np.where(cover >= self.child_weight, scores, -np.inf))
 
@@ -145,8 +151,9 @@ def best_splits(
         orders[at] = np.argsort(scoring.rank(part), axis=1, kind="stable")
         ordered[:, :, span] = np.take_along_axis(part, orders[at][None], axis=2)
     # Candidate i sends the bins up to slot i left. Those after `slots` do the same, but send missing values right.
-    left = ordered.cumsum(axis=2)
-    left -= sums[:, :, None] * owner
+    # Each feature's bins add up to `sums`, so subtracting that restarts the running sum at the next feature.
+    ordered[:, :, starts[1:]] -= sums[:, :, None]
+    left = ordered.cumsum(axis=2, out=ordered)
     with_missing = np.flatnonzero(histograms[1][:, starts].any(axis=0)[owner])
     if len(with_missing):
         left = np.concatenate([left, left[:, :, with_missing] - histograms[:, :, starts[owner[with_missing]]]], axis=2)
@@ -191,6 +198,7 @@ def tree_of(
     """Return the tree without the nodes that only pass their rows on. `leaves` has the sums below the last level."""
     tested = [*splits["feature"].tolist(), *[LEAF] * leaves.shape[1]]
     right = goes_right(splits)
+    first_right = right[:, 1:].argmax(axis=1).tolist()
     positions, left, thresholds, categories = [0], [], [], {}
     for node, position in enumerate(positions):
         while position < len(splits) and tested[position] == LEAF:
@@ -201,14 +209,13 @@ def tree_of(
         if index == LEAF:
             continue
         positions += [2 * position + 1, 2 * position + 2]
-        bins = np.flatnonzero(right[position, 1:]).tolist()
         if features[index].categories is not None:
-            categories[node] = tuple(bins)
-        elif bins and bins[0]:
-            thresholds[node] = edges[index][bins[0] - 1]
+            categories[node] = tuple(np.flatnonzero(right[position, 1:]).tolist())
+        elif first_right[position]:
+            thresholds[node] = edges[index][first_right[position] - 1]
         else:
             # A split of missing values from all others has a threshold below or above every value.
-            thresholds[node] = -_LARGEST if bins else _LARGEST
+            thresholds[node] = -_LARGEST if right[position, 1] else _LARGEST
     sums = np.concatenate(_level_sums(leaves), axis=1)[:, positions]
     bounds = np.concatenate(node_bounds(scoring, splits, leaves), axis=1)[:, positions]
     is_split = np.array(left) != LEAF

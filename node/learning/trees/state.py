@@ -103,8 +103,9 @@ def encode_state(state: State) -> bytes:
     return b"".join(part for section in sections for part in (_LENGTH.pack(len(section)), section))
 
 
+@lru_cache(maxsize=1)
 def decode_state(data: bytes) -> State:
-    """Decode a state. Raises `LearnerError` if it is not one.
+    """Decode a state, which each sum reads several times. Raises `LearnerError` if it is not one.
 
     The values are not validated: each member computed this state itself, and the ledger has its digest.
     """
