@@ -6,6 +6,7 @@ import pytest
 import xgboost
 from sklearn.metrics import average_precision_score, r2_score, roc_auc_score
 
+from node.app.authoring.drafts.trees import PATIENCE, drafted_colsample
 from node.learning.data.table import read_rows
 from node.learning.trees.local import train_locally
 from node.learning.trees.objectives import child_weight_of, class_weights_of
@@ -171,7 +172,8 @@ def test_rare_positives_and_heavy_tails_match_xgboost(task):
 @pytest.mark.tier("release")
 @pytest.mark.parametrize("task", ["binary", "regression"])
 def test_defaults_score_like_xgboost_on_rare_positives_and_heavy_tails(task):
-    problem = hard_problem(task, 100_000, held_out=np.arange(100_000) % 5 == 0, early_stopping_rounds=40)
+    drafted = {"early_stopping_rounds": PATIENCE, "colsample_bytree": drafted_colsample(6)}
+    problem = hard_problem(task, 100_000, held_out=np.arange(100_000) % 5 == 0, **drafted)
     is_test, labels = np.arange(100_000) >= 50_000, problem.rows.labels
     forest = train_locally(problem.preprocessing, problem.tables(is_test)[:1])
     matrix = problem.matrix(forest)

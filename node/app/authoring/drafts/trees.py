@@ -18,6 +18,8 @@ from node.learning.trees.layout import CATEGORIES_MAX
 from node.learning.trees.objectives import outputs_of
 
 PATIENCE: Final = 40
+UNSAMPLED_COLUMNS_MAX: Final = 8
+"""Up to this many columns, each tree gets all. Half of so few would rarely hold all columns of an interaction."""
 SAMPLED_FEATURES_MIN: Final = 16
 """A draft whose histograms are too long halves `colsample_bytree` until a tree has at most this many features."""
 
@@ -43,6 +45,11 @@ def tree_inputs(inputs: Sequence[Input]) -> tuple[Input, ...]:
     return tuple(most_common(column, CATEGORIES_MAX) for column in inputs)
 
 
+def drafted_colsample(columns: int) -> float:
+    """A draft's `colsample_bytree`, unless its histograms would be too long."""
+    return 1.0 if columns <= UNSAMPLED_COLUMNS_MAX else Trees(kind="trees").colsample_bytree
+
+
 def _fitting_model(label: Input, inputs: Sequence[Input]) -> Trees:
     """The first of `_models` whose trees and histograms are within the limits, which grow with the classes."""
     if not inputs or (label.kind == "categorical" and len(label.categories) < CLASSES_MIN):
@@ -62,8 +69,9 @@ def _fitting_model(label: Input, inputs: Sequence[Input]) -> Trees:
 
 
 def _models(rounds: int, features: int) -> Iterator[Trees]:
-    """The default, and then ever smaller trees: first with fewer features, which costs less accuracy than depth."""
+    """Ever smaller trees: first with fewer features, which costs less accuracy than depth."""
     model = Trees(kind="trees", n_estimators=rounds)
+    yield model.model_copy(update={"colsample_bytree": drafted_colsample(features)})
     yield model
     while model.colsample_bytree * features > SAMPLED_FEATURES_MIN:
         model = model.model_copy(update={"colsample_bytree": model.colsample_bytree / 2})

@@ -103,3 +103,13 @@ def test_only_a_draft_with_open_columns_needs_version_2(tmp_path, values, versio
     path = table(tmp_path, ward=values * 40, ill=[0, 1] * 60)
 
     assert recipe_of(text_of(draft_from_rows(path, "ill", family=TREES))).model.version == version
+
+
+@pytest.mark.parametrize(("columns", "share"), [(2, 1.0), (8, 1.0), (9, 0.5)])
+def test_each_tree_of_a_draft_with_few_columns_gets_all(tmp_path, columns, share):
+    at = np.arange(300)
+    path = table(tmp_path, **{f"x{number}": at * (number + 2) % 31 / 7 for number in range(columns)}, ill=at % 2)
+
+    recipe = recipe_of(text_of(draft_from_rows(path, "ill", family=TREES)))
+
+    assert (len(recipe.inputs), recipe.model.colsample_bytree) == (columns, share)
