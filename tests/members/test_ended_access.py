@@ -10,6 +10,7 @@ from node.app.consent.datasets.fetched import end_of
 from node.app.consent.entries import declines
 from node.app.documents.auditfile import audit_in, audit_text, check_readable, own_uses, readable_audit
 from node.app.text.timestamps import iso
+from node.base.ports import Writes
 from node.core.permits import Kind, Name, Stop
 from node.edge.rpc.actor import Actor, acting_as
 from node.ledger.audit import verify_audit
@@ -99,6 +100,34 @@ async def test_daemon_revokes_a_revived_grant_without_the_private_reason(tmp_pat
         assert await revocation(net.cluster, id_, "north") == declines.ENDED
         await net.forger.reset(before, *forged_sharing.SHARING)
         assert await revocation(net.cluster, id_, "north") == declines.ENDED
+
+
+@pytest.mark.tier("release")
+async def test_owner_rechecks_only_the_grant_that_a_block_or_a_stop_touches(tmp_path, monkeypatch):
+    async with forged_sharing.owner(tmp_path) as net:
+        touched, _, cancelled = [await net.grant() for _ in range(3)]
+        follower, journal = net.west.up._follower, net.west.up.journal
+        checked, refusal = [], access.grant_refusal
+
+        def noting_refusal(state, id_, *, time_ms):
+            if state is follower._pending:
+                checked.append(id_)
+            return refusal(state, id_, time_ms=time_ms)
+
+        monkeypatch.setattr(access, "grant_refusal", noting_refusal)
+
+        await say(net.cluster, "north", "access", "cancel", access.Cancel(cancelled))
+
+        await net.cluster.until(lambda: journal.read().stop(Name.of(Kind.GRANT, cancelled)) is not None)
+        # Nothing is awaited from here to the assertion, so no other block comes between.
+        follower._follow()
+        checked.clear()
+        key = f"access/{access.store.request_key(touched)}".encode()
+        follower.on_block(head(follower._pending).height, Writes(((key, follower._pending.get(key)),), ()))
+        assert set(checked) == {touched}
+        journal.append(Stop(Name.of(Kind.GRANT, touched), "private", time_ms=1))
+        assert await net.refusal(touched) is not None
+        assert await revocation(net.cluster, touched, "north") == declines.ENDED
 
 
 @pytest.mark.tier("release")

@@ -27,7 +27,7 @@ class Journal:
         self._names: dict[Kind, list[Name]] = {kind: [] for kind in Kind}
         self._unfinished: set[Name] = set()
         self._stops: dict[Name, Stop] = {}
-        self._positions: list[tuple[int, Stop]] = []
+        self._positions: list[tuple[int, Permit | Stop]] = []
         self._history: dict[Name, list[Permit | Stop]] = {}
         self._releases: dict[SlotKey, Release] = {}
         self._released_under: dict[SlotKey, Permit] = {}
@@ -43,6 +43,7 @@ class Journal:
         match entry:
             case Permit():
                 self._apply_permit(entry)
+                self._positions.append((self.length, entry))
                 self._history.setdefault(entry.name, []).append(entry)
             case Stop():
                 self._apply_stop(entry)
@@ -81,8 +82,11 @@ class Journal:
 
     def stops_since(self, length: int) -> list[Stop]:
         """All stops that were added since the journal had this length, whatever has followed them."""
-        first = bisect_left(self._positions, length, key=lambda entry: entry[0])
-        return [stop for _, stop in self._positions[first:]]
+        return [entry for entry in self._since(length) if isinstance(entry, Stop)]
+
+    def names_since(self, length: int) -> list[Name]:
+        """The names of all permits and stops that were added since the journal had this length."""
+        return [entry.name for entry in self._since(length)]
 
     def permits(self, *kinds: Kind, stopped: bool = False) -> list[Permit]:
         """The permits of these kinds, or of all, in the order in which their names were first permitted."""
@@ -137,6 +141,10 @@ class Journal:
     def recipients(self, orgs: Iterable[OrgId]) -> tuple[Recipient, ...]:
         """These members with their pinned keys, for a new permit."""
         return tuple(Recipient(org, self.pinned_key(org)) for org in sorted(set(orgs)))
+
+    def _since(self, length: int) -> list[Permit | Stop]:
+        first = bisect_left(self._positions, length, key=lambda entry: entry[0])
+        return [entry for _, entry in self._positions[first:]]
 
     def _in_order(self, names: Iterable[Name]) -> list[Permit]:
         return [self._permits[name] for name in sorted(names, key=self._places.__getitem__)]

@@ -3,7 +3,7 @@
 These are claims. One counts only once it is in the journal.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
@@ -191,11 +191,11 @@ class Shown:
             if self.org in consents(entries, origin):
                 yield self.omission(study)
 
-    def granted_requests(self) -> list[access.Basis]:
-        """The valid grants of requests for this member's data, oldest first."""
+    def granted_requests(self, among: Collection[Digest] | None = None) -> list[access.Basis]:
+        """The valid grants of requests for this member's data, oldest first. `among` limits them to these ids."""
         entries, time_ms = view(self.state, access.NAME), head(self.state).time_ms
         granted = []
-        for id_ in access.store.open_requests(entries, self.org):
+        for id_ in access.store.open_requests(entries, self.org) if among is None else sorted(among):
             request = access.store.request(entries, id_)
             if request is None or data_owner(request.data) != self.org:
                 continue
@@ -203,11 +203,13 @@ class Shown:
                 granted.append((request.changed_ms, access.permissions.basis_of(id_, request)))
         return [basis for _, basis in sorted(granted, key=lambda entry: entry[0])]
 
-    def grants(self) -> Iterator[Permit]:
+    def grants(self, among: Collection[Digest] | None = None) -> Iterator[Permit]:
         """Those, and the authorizations."""
-        yield from map(self.grant, self.granted_requests())
+        yield from map(self.grant, self.granted_requests(among))
         for _, value in view(self.state, sharing.NAME).scan(f"grant/{self.org}/"):
             record = decode(sharing.Grant, value)
+            if among is not None and record.transaction not in among:
+                continue
             basis = access.basis(self.state, record.transaction)
             if record.in_force and basis is not None and data_owner(basis.data) == self.org:
                 yield self.grant(basis)

@@ -4,42 +4,51 @@ A revocation is final, so it spares whatever a person may still confirm: after a
 consent. The state must include the pending withdrawals, so that each grant is found once.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from node.app.consent.entries import declines
 from node.app.consent.entries.access_rules import admits, rule_covers, rule_in_force, serves_purpose
-from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.taking_back import withdrawal_for
 from node.app.consent.lifecycle.withdrawals import Withdrawal
+from node.base.types import Digest
 from node.core.permits import Kind, Name, Refusal, Stop, gate
 from node.ledger.contracts import access
 from node.ledger.contracts.contract import view
-from node.ledger.system import head
+from node.ledger.state import Readable
+from node.ledger.system import HEAD_KEY, head
 
 GRACE_MS: Final = 2_000
 """The time in which the command that has written a stop queues its own revocation, with the person's reason."""
 
 
-def revocations(shown: Shown, now_ms: int) -> Iterator[Withdrawal]:
-    """The calls that end on the ledger what has ended in the journal."""
-    # One wrong clock must not end a grant for good.
-    time_ms = min(now_ms, head(shown.state).time_ms)
-    for grant in shown.grants():
+def revocations(
+    shown: Shown, now_ms: int, among: Collection[Digest] | None
+) -> Iterator[tuple[Digest, Withdrawal | None]]:
+    """The grants that have ended only in the journal, each with its call to the ledger, once that is due."""
+    time_ms = ending_time_ms(shown.state, now_ms)
+    for grant in shown.grants(among):
         if gate.why_ended(shown.journal, grant.name, time_ms) not in (Refusal.STOPPED, Refusal.EXPIRED):
             continue
+        id_ = id_in(grant.name.subject)
         stop = shown.journal.stop(grant.name)
         reason = declines.ENDED  # A person's reason may be private.
         if stop is not None and stop.reason in declines.REASONS:
             reason = stop.reason
-        elif stop is not None and is_recent(stop, now_ms):
+        elif stop is not None and _is_recent(stop, now_ms):
+            yield id_, None
             continue
-        if (withdrawal := withdrawal_for(shown.state, grant, reason)) is not None:
-            yield withdrawal
+        yield id_, withdrawal_for(shown.state, grant, reason)
 
 
-def is_recent(stop: Stop, now_ms: int) -> bool:
+def ending_time_ms(state: Readable, now_ms: int) -> int:
+    """The time up to which grants have expired. One wrong clock must not end a grant for good."""
+    return 0 if state.get(HEAD_KEY) is None else min(now_ms, head(state).time_ms)
+
+
+def _is_recent(stop: Stop, now_ms: int) -> bool:
     """Whether the command that has written a stop may still be running."""
     return abs(now_ms - stop.time_ms) < GRACE_MS
 

@@ -4,7 +4,7 @@ In the other direction, it revokes the grants that the journal has ended or decl
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -21,16 +21,17 @@ from node.app.consent.entries.reapprovals import completed_studies
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.spending import has_running_work, missed_releases, missed_totals
 from node.app.consent.entries.version_numbers import missed_pins
+from node.app.consent.lifecycle.changed_grants import ChangedGrants
 from node.app.consent.lifecycle.endings import ended, missed_withdrawals
 from node.app.consent.lifecycle.key_holders import missed_keys
 from node.app.consent.lifecycle.overview import MALFORMED
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.store import JournalFile
-from node.app.consent.lifecycle.unserved import declined, is_recent, revocations
+from node.app.consent.lifecycle.unserved import declined, ending_time_ms, revocations
 from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
 from node.base.codec import decode
 from node.base.ports import Clock, Writes
-from node.base.types import Height, OrgId
+from node.base.types import Digest, Height, OrgId
 from node.core.permits import Entry, Journal, Kind, Name
 from node.edge.vault import Vault, VaultError
 from node.engine.capability import Capability
@@ -74,7 +75,7 @@ class LedgerFollower(Capability):
         self._awaited = AwaitedResults()
         self._known_ms = 0 if pending.get(HEAD_KEY) is None else head(pending).time_ms
         """The ledger's time at the start, or after a restore. Later grants by rule were never decided before."""
-        self._revoked: object = None
+        self._grants = ChangedGrants()
 
     def is_catching_up(self) -> bool:
         """Whether a restored journal still lacks the stops and the spending that the ledger has. Raises `OSError`."""
@@ -86,6 +87,7 @@ class LedgerFollower(Capability):
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Decide on new grants at once, so that each sees the counts of its own block."""
         self._has_gap |= writes is None
+        self._grants.on_block(writes)
         if touches(writes, access.NAME, agreements.NAME, linkages.NAME, privacy.NAME, rules.NAME, studies.CONTRACT):
             self._follow()
         if touches(writes, agreements.NAME, rules.NAME, sharing.NAME) and not self._is_restored:
@@ -114,11 +116,15 @@ class LedgerFollower(Capability):
             self._write(missed_withdrawals)
             self._write(missed_counts)
             self._write(missed_pins)
-        if self._is_restored or self._followed != self._pending.revision:
+        time_ms = ending_time_ms(self._pending, self._clock.now().wall_ms)
+        grants = self._grants.due(self._journal.read(), self._pending.stored, time_ms)
+        if self._is_restored:
+            grants = None
+        if grants is None or grants or self._followed != self._pending.revision:
             self._followed = self._pending.revision
             settled_ms = self._started_ms if self._is_restored else head(self._pending).time_ms - VALID_MS
             self.record_results()
-            self._write(partial(ended, settled_ms=settled_ms))
+            self._write(partial(ended, settled_ms=settled_ms, grants=grants))
         if self._is_restored:
             self._journal.reconcile(restore_stops)
             # A used slot can be sent again for free, so an intact journal takes none from the ledger.
@@ -130,8 +136,10 @@ class LedgerFollower(Capability):
             self._has_counted = True
         self._has_gap = self._is_restored = False
         self._journal.reconcile(lapses)
-        self._apply_rules()
-        self._revoke_unserved()
+        undecided = self._apply_rules(grants)
+        # A forged record must not stop the daemon.
+        with suppress(*MALFORMED):
+            self._grants.settle([*undecided, *self._revoke_unserved(grants)])
 
     def record_results(self) -> None:
         """Record the results of the jobs that have ended. Raises `OSError`.
@@ -149,13 +157,16 @@ class LedgerFollower(Capability):
 
         self._journal.reconcile(decide)
 
-    def _apply_rules(self) -> None:
+    def _apply_rules(self, among: Collection[Digest] | None) -> list[Digest]:
+        """Returns the grants that had no decision. A rule may allow them later, because it can read the clock."""
         journal = self._journal.read()
         if not journal.permits(Kind.RULE, stopped=True):
-            return
-        for basis in Shown(self._org, self._pending, journal).granted_requests():
+            return []
+        undecided = []
+        for basis in Shown(self._org, self._pending, journal).granted_requests(among):
             if journal.history(Name.of(Kind.GRANT, basis.id)):
                 continue
+            undecided.append(basis.id)
             try:
                 latest = self._vault().records.version(basis.data.partition("/")[2])
             except VaultError:
@@ -165,21 +176,20 @@ class LedgerFollower(Capability):
             now_ms = self._clock.now().wall_ms
             self._write(partial(granted_by_rule, basis=basis, latest=latest, now_ms=now_ms))
             self._write(partial(declined, basis=basis, known_ms=self._known_ms, now_ms=now_ms))
+        return undecided
 
-    def _revoke_unserved(self) -> None:
-        journal = self._journal.read()
-        revision = self._pending.revision, journal.length
-        if revision == self._revoked:
-            return
-        now_ms = self._clock.now().wall_ms
-        # A forged record must not stop the daemon.
-        with suppress(*MALFORMED):
-            for withdrawal in list(revocations(Shown(self._org, self._pending, journal), now_ms)):
-                if self._pending.is_valid(withdrawal):
-                    self._pending.add(withdrawal)
-                    log.warning("revoking a grant that this member does not serve", what=withdrawal.title)
-        if not any(is_recent(stop, now_ms) for stop in journal.stops()):
-            self._revoked = revision
+    def _revoke_unserved(self, among: Collection[Digest] | None) -> list[Digest]:
+        """Returns the grants that the ledger still showed as valid."""
+        if among is not None and not among:
+            return []
+        shown = Shown(self._org, self._pending, self._journal.read())
+        unrevoked = []
+        for id_, withdrawal in list(revocations(shown, self._clock.now().wall_ms, among)):
+            unrevoked.append(id_)
+            if withdrawal is not None and self._pending.is_valid(withdrawal):
+                self._pending.add(withdrawal)
+                log.warning("revoking a grant that this member does not serve", what=withdrawal.title)
+        return unrevoked
 
     def _ruled_fetch(self, key: bytes, fetch: Fetched, shown: Shown) -> Iterable[Entry]:
         now_ms = self._clock.now().wall_ms
