@@ -22,7 +22,6 @@ from tests.bench.metrics import Metric, as_json, describe_machine, machine, medi
 from tests.bench.parts import PARTS, SECONDS_MAX, Place, chosen_parts, part_names
 from tests.bench.progress import progress
 from tests.bench.tcp import chosen_tcp
-from tests.bench.trees import TABLE
 
 Measure = Callable[[str, int, argparse.Namespace], Awaitable[list[Metric]]]
 """Takes the metrics of a part's numbered run."""
@@ -47,9 +46,6 @@ def _options(description: str) -> argparse.Namespace:
     parser.add_argument("--json", type=Path, metavar="FILE", help="where to save the results (default: in build/bench)")
     parser.add_argument("--runs", type=int, default=1, help="repeat each part, and report the medians (default: 1)")
     parser.add_argument("--count", type=int, help="the number of rounds, trees, blocks or studies, where it can vary")
-    parser.add_argument(
-        "--table", default=TABLE, help=f"the rows of the jobs in `trees`, as for `drafts` (default: {TABLE})"
-    )
     parser.add_argument("--seed", type=int, default=0, help="of the data for whole jobs and commands (default: 0)")
     options = parser.parse_args()
     if options.seed < 0:
@@ -107,7 +103,7 @@ async def _measure(name: str, run: int, options: argparse.Namespace) -> list[Met
     since = time.monotonic()
     try:
         async with asyncio.timeout(None if options.count else PARTS[name].seconds_max):
-            place = Place(root, options.count or PARTS[name].count, options.table, options.seed)
+            place = Place(root, options.count or PARTS[name].count, options.seed)
             metrics = await measure_isolated(name, place)
     except asyncio.CancelledError:
         shutil.rmtree(root)

@@ -39,8 +39,7 @@ async def measure_isolated(name: str, place: Place) -> list[Metric]:
         # Daemons have their own sessions. This keeps them among the descendants when the part's process is gone.
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
     earlier_namespaces = namespaces.existing()
-    command = (sys.executable, "-m", MODULE, name, str(place.root), str(place.count), place.table, str(place.seed))
-    # It inherits the working directory, to which `place.table` may be relative.
+    command = (sys.executable, "-m", MODULE, name, str(place.root), str(place.count), str(place.seed))
     process = await asyncio.create_subprocess_exec(
         *command, env=environment_for(ROOT), stdin=asyncio.subprocess.DEVNULL, start_new_session=True
     )
@@ -85,8 +84,8 @@ async def _measure(name: str, place: Place) -> int:
 
 
 if __name__ == "__main__":
-    part, folder, count, table, seed = sys.argv[1:]
-    place = Place(Path(folder), int(count), table, int(seed))
+    part, folder, count, seed = sys.argv[1:]
+    place = Place(Path(folder), int(count), int(seed))
     try:
         sys.exit(uvloop.run(until_signalled(_measure(part, place), part)))
     except EXPLAINED as error:

@@ -55,7 +55,7 @@ from tests.bench.table_commands import TABLE_COMMANDS, measure_commands, measure
 from tests.bench.tables import LARGE_MB, SMALL_MB, measure_tables
 from tests.bench.traffic import measure_traffic
 from tests.bench.training import measure_round_and_epoch, measure_training, mlp_scenario
-from tests.bench.trees import FAR_JOB_TREES, JOB_TREES, measure_job, measure_speed, measure_tree_memory
+from tests.bench.trees import measure_job, measure_speed, measure_tree_memory
 from tests.bench.wan import measure_big_model, measure_cut, measure_delays, measure_outbound
 from tests.bench.web import measure_web
 from tests.tools.postgres import NOT_INSTALLED, programs
@@ -71,9 +71,7 @@ class Place:
     root: Path
     """A folder for the part alone, empty."""
     count: int
-    """How many rounds, trees, tasks or the like the part runs."""
-    table: str
-    """The rows of the tree jobs: a built-in scenario, or FOLDER:LABEL."""
+    """How many rounds, tasks or the like the part runs."""
     seed: int
     """Of the generated data, in the parts on whole jobs and commands."""
 
@@ -278,19 +276,7 @@ PARTS: Mapping[str, Benchmark] = {
         ("tree_memory_over_table",), lambda place: measure_tree_memory(place.root), on_request=True
     ),
     "trees-job": Benchmark(
-        ("tree_job_over_previous", "tree_blocks_per_sum"),
-        lambda place: measure_job(place.root, place.table, place.count, is_far=False),
-        JOB_TREES,
-        on_request=True,
-        needs_release=True,
-    ),
-    "trees-wan": Benchmark(
-        ("tree_job_over_previous_at_100_ms",),
-        lambda place: measure_job(place.root, place.table, place.count, is_far=True),
-        FAR_JOB_TREES,
-        on_request=True,
-        needs_namespaces=True,
-        needs_release=True,
+        ("tree_job_over_xgboost",), lambda place: measure_job(place.root, place.seed), on_request=True
     ),
     **{
         f"consortium-regression-{members}": _consortium(

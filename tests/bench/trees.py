@@ -9,11 +9,8 @@ The two take turns, so that other load on the machine affects both, and each tim
 the final model, over one byte per cell. Five of the columns are open categorical ones, and a fifth of the rows is held
 out.
 
-`tree_job_over_previous`: the time per sum of a drafted job, over that of release 0.4.0, which runs first. Four
-daemons use secure aggregation, and the clock runs from the end of round 0 to the finished job. `--table` selects the
-rows, and `--count` limits the number of trees. `tree_job_over_previous_at_100_ms` is the same at that round-trip time.
-
-`tree_blocks_per_sum`: the blocks from the last approval to the finished job, per sum, on loopback.
+`tree_job_over_xgboost`: the CPU time of a whole drafted job on four daemons, with its commands and workers, over that
+of centralized XGBoost. Both stop early, and train on 100,000 rows of the table in `whole_tables`, which `--seed` draws.
 """
 
 import asyncio
@@ -23,8 +20,7 @@ import statistics
 import subprocess
 import sys
 import time
-import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
@@ -32,11 +28,8 @@ import psutil
 import pyarrow as pa
 from pyarrow import parquet
 
-from node.app.authoring.drafts.job import draft_from_rows
-from node.app.practice.processes import ClusterError
 from node.base.types import Digest, OrgId
 from node.learning.data.rows import Rows
-from node.learning.spec.families import TREES
 from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare, read_preprocessing
@@ -46,12 +39,9 @@ from node.learning.trees.objectives import child_weight_of
 from node.learning.trees.site import Site
 from node.learning.trees.table import table_of
 from node.learning.worker.learner import ProcessLearner
-from tests.bench.averaging import MEMBERS, as_previous, previous_code
-from tests.bench.crew import environment_for
-from tests.bench.drafts import declare_codes, merged, scenario_split, split_in
 from tests.bench.metrics import Metric, peak_bytes, ratio, reset_peak
-from tests.bench.progress import progress
-from tests.tools import ROOT, reference_packages
+from tests.bench.whole_tables import PATIENTS, centralized, over_centralized, whole_job, write_patients
+from tests.tools import reference_packages
 
 ROWS = 1_000_000
 NAMES = tuple(f"x{number}" for number in range(50))
@@ -59,10 +49,12 @@ CATEGORICAL = NAMES[-5:]
 TIMED_TREES = 11
 MEMORY_TREES = 8
 """Enough to fill the pipeline."""
-TABLE = "flights"
-JOB_TREES = 150
-FAR_JOB_TREES = 56
-"""Release 0.4.0 needs over a second for each."""
+CENTRALIZED = """
+import xgboost
+settings = {"n_estimators": 300, "learning_rate": 0.1, "early_stopping_rounds": 10, "n_jobs": 1, "random_state": seed}
+model = xgboost.XGBClassifier(**settings).fit(x[:cut], y[:cut], eval_set=[(x[cut:], y[cut:])], verbose=False)
+scores = model.predict_proba(x[cut:])[:, 1]
+"""
 XGBOOST = """
 import json, sys, time
 import numpy, xgboost
@@ -126,42 +118,12 @@ async def measure_tree_memory(root: Path) -> list[Metric]:
     return [ratio("tree_memory_over_table", gain, ROWS * len(NAMES), raw)]
 
 
-async def measure_job(root: Path, table: str, trees: int, *, is_far: bool) -> list[Metric]:
-    """`tree_job_over_previous` and `tree_blocks_per_sum`, or the first at 100 ms. Raises `ExplainedError`."""
-    folder, _, label = table.partition(":")
-    split = merged(root, split_in(Path(folder), label) if label else scenario_split(root, table), MEMBERS)
-    largest = max(split.members.values(), key=lambda path: path.stat().st_size)
-    draft = draft_from_rows(largest, split.label, family=TREES)
-    job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
-    declare_codes(job, split)
-    # Both run the same job, and release 0.4.0 has only the first version of the algorithm.
-    job["recipe"]["model"].pop("version", None)
-    (root / "job.json").write_text(json.dumps(job))
-    members = (f"{org}={path}" for org, path in split.members.items())
-    arguments = (root / "job.json", str(trees), "far" if is_far else "loopback", *members)
-    before = await _time_job(await previous_code(root), root / "previous", arguments)
-    now = await _time_job(ROOT, root / "current", arguments)
-    raw = now | as_previous(before)
-    if is_far:
-        return [ratio("tree_job_over_previous_at_100_ms", now["sum_ms"], before["sum_ms"], raw)]
-    return [
-        ratio("tree_job_over_previous", now["sum_ms"], before["sum_ms"], raw),
-        ratio("tree_blocks_per_sum", now["blocks"], now["sums"], {"previous": before["blocks"] / before["sums"]}),
-    ]
-
-
-async def _time_job(code: Path, folder: Path, arguments: Sequence[str | Path]) -> dict[str, float]:
-    progress(f"tree job, with the code in {code}")
-    await asyncio.to_thread(folder.mkdir)
-    command = (sys.executable, "-P", Path(__file__).with_name("tree_job.py"), folder, *arguments)
-    process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, env=environment_for(code))
-    output, _ = await process.communicate()
-    if process.returncode:
-        raise ClusterError(f"the tree job failed; see the logs in {folder}")
-    timed = json.loads(output)
-    assert timed["code"] == str(code), "the process imported another version"
-    progress("{sums} sums of {sum_ms:.0f} ms".format(**timed["figures"]))
-    return timed["figures"]
+async def measure_job(root: Path, seed: int) -> list[Metric]:
+    """`tree_job_over_xgboost`. Raises `ClusterError`."""
+    own = await whole_job(root, PATIENTS, seed, "--model", "trees")
+    table = await asyncio.to_thread(write_patients, root / "patients.csv", PATIENTS, seed)
+    baseline = await asyncio.to_thread(centralized, table, seed, CENTRALIZED, "trees")
+    return [over_centralized("tree_job_over_xgboost", own, baseline)]
 
 
 def _tree_seconds(boosting: Boosting, site: Site) -> Iterator[float]:
