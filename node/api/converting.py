@@ -101,6 +101,7 @@ def convert_rows(
 ) -> Converted:
     """Pass each converted batch to `write`, or only preview without that. Blocks, and raises `NotConverted`."""
     from node.tables import Converter, open_rows, parse_read_as, read_conversions
+    from node.tables.cache import caching_reads
 
     rules = read_conversions(conversions)
     options: dict[str, Any] = {
@@ -109,18 +110,19 @@ def convert_rows(
         "numbers": [column.name for column in columns if column.type != "text" and column.name not in rules.column],
         "read_as": parse_read_as(read_as),
     }
-    rows = open_rows(source, **options)
-    for note in rows.notes:
-        session.report(note)
-    converter = Converter(rules, rows.names, {column.name: column.type for column in columns})
-    for batch in rows.reread(converter.matched) if converter.matched else ():
-        converter.observe(batch)
-    before, after = _preview(open_rows(source, **options), converter)
-    if write is None:
-        return Converted(before, after, 0, None)
-    run = _Conversion(converter, columns, lambda done: progress(done, source.size_bytes))
-    for batch in rows.batches:
-        write(run.convert(batch))
+    with caching_reads():
+        rows = open_rows(source, **options)
+        for note in rows.notes:
+            session.report(note)
+        converter = Converter(rules, rows.names, {column.name: column.type for column in columns})
+        for batch in rows.reread(converter.matched) if converter.matched else ():
+            converter.observe(batch)
+        before, after = _preview(open_rows(source, **options), converter)
+        if write is None:
+            return Converted(before, after, 0, None)
+        run = _Conversion(converter, columns, lambda done: progress(done, source.size_bytes))
+        for batch in rows.batches:
+            write(run.convert(batch))
     if run.failed_count:
         raise NotConverted(source.name, run.failed_count, run.failures)
     progress(source.size_bytes, source.size_bytes)

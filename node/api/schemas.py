@@ -70,9 +70,11 @@ class Schemas:
     ) -> Draft:
         """Infer a schema from a file or a data set in the vault, without publishing it. `name` defaults to its stem."""
         from node.tables import draft_columns, file_source, open_rows, parse_read_as
+        from node.tables.cache import caching_reads
 
         hints = await with_encoding(self._session, table, (*read_as, *header_hints(accept_header)))
 
+        @caching_reads()
         def run_draft(path: Path) -> Draft:
             check_draft_header(self._session, table, path, hints)
             source = file_source(path)

@@ -32,7 +32,7 @@ from node.tables.layout import (
 from node.tables.prefetch import prefetch
 from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, Numbers, RawTable
 from node.tables.read_as import ReadAs
-from node.tables.records import OPEN_QUOTE, rows_end, split_at_rows
+from node.tables.records import OPEN_QUOTE, count_byte, rows_end, split_at_rows
 from node.tables.sources import TableSource
 from node.tables.text_format import TextFormat
 
@@ -169,7 +169,7 @@ def _batches(
         rows_before += count
         if has_unclosed_quote:
             raise TableError(Message.of("{file}, row {row}: {reason}", file=name, row=rows_before, reason=OPEN_QUOTE))
-        has_breaks = b'"' in rows and rows.count(b"\n") >= count + rows.endswith(b"\n")
+        has_breaks = b'"' in rows and count_byte(rows, b"\n") >= count + rows.endswith(b"\n")
         doubts = _swallowed_rows(table, numbers, separator) if has_breaks else {}
         if not doubts and b'\\"' in rows and re.search(rb'\\"\w', rows):
             doubts[""] = Message.finding(

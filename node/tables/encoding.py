@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from node.base.messages import Message
+from node.tables.cache import cached
 from node.tables.errors import UnknownEncoding
 from node.tables.read_as import ReadAs
 from node.tables.sources import TableSource
@@ -28,7 +29,7 @@ def choose_encoding(source: TableSource, read_as: ReadAs) -> str:
     named = read_as.encoding and codecs.lookup(read_as.encoding).name
     if named and named not in UTF_8 and not has_mark:
         return _plausible(source, named)
-    line = first_invalid_line(source)
+    line = cached(source, "invalid line", lambda: first_invalid_line(source))
     if line is None:
         return "utf-8-sig" if has_mark else "utf-8"
     if has_mark:

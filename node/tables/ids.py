@@ -18,7 +18,7 @@ from node.base.parquet_folders import is_table_path
 from node.tables.compressed import unpacked
 from node.tables.encoding import choose_encoding, text_pieces
 from node.tables.errors import TableError
-from node.tables.layout import SEPARATORS, is_na
+from node.tables.layout import NA_VALUES, SEPARATORS, is_na
 from node.tables.loose_ids import loose_id
 from node.tables.matcher import EXACT_INTEGER_MAX, cell_texts, id_key, match_ids, without_point_zero
 from node.tables.matching import fold, match_names
@@ -28,6 +28,7 @@ from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.reading import column_names, open_rows
 from node.tables.readstat.stored import open_variables
 from node.tables.redcap import ids_by_record, key_columns
+from node.tables.similar_ids import may_have_keys
 from node.tables.sources import TableSource, file_source
 from node.tables.typed import plain
 
@@ -63,7 +64,8 @@ def read_ids(
     """The ids in a file that has one on each line, or in a table that has the column. Raises `TableError`."""
     source = file_source(path) if is_table_path(path) else replace(_any_file(path), kind="csv")
     if source.kind != "csv":
-        return clean_ids(_read_column(source, column, replace(read_as, codes=by == "codes"), say)[1], source.name)
+        _, texts = _read_column(source, column, replace(read_as, codes=by == "codes"), say)
+        return clean_ids(texts.to_pylist(), source.name)
     source = unpacked(source)
     text = b"".join(piece for piece, _ in text_pieces(source, choose_encoding(source, read_as))).decode()
     lines = [line.strip(BLANKS + SEPARATORS + "\n\x1a") for line in io.StringIO(text, newline=None)]
@@ -75,10 +77,10 @@ def read_ids(
         ids = [line if line.startswith('="') else line.removeprefix('"').removesuffix('"') for line in lines]
         return clean_ids((id_ for id_ in ids if not match_names([column], [id_.lstrip("\ufeff")])), source.name)
     try:
-        texts = _read_column(source, column, read_as, say)[1]
+        _, texts = _read_column(source, column, read_as, say)
     except TableError as error:
         raise TableError(f"{error}\nWrite one id on each line, or use a table with the column {column}") from error
-    return clean_ids(texts, source.name)
+    return clean_ids(texts.to_pylist(), source.name)
 
 
 def clean_ids(texts: Iterable[str | None], name: str) -> list[str]:
@@ -116,18 +118,15 @@ def find_persons(
     """
     numbers, codes = _read_column(source, column, replace(read_as, codes=True))
     labels = _value_labels(source, column, read_as)
-    named = [labels.get(code or "", code) for code in codes] if labels else codes
+    named = codes
+    if labels:
+        named = pa.array([labels.get(code or "", code) for code in codes.to_pylist()], pa.large_string())
     if labels and not by:
         texts = _shown(source, column, ids, read_as, codes, named)
     else:
         texts = codes if by == "codes" else named
-    distinct = list(filter(None, dict.fromkeys(texts)))
-    if any(map(_ROUNDED.fullmatch, distinct)):
-        raise TableError(
-            Message.of(
-                "the ids in column {column} of {name} {problem}", column=column, name=source.name, problem=_LOST_DIGITS
-            )
-        )
+    _require_all_digits(source.name, column, texts)
+    distinct = _candidates(ids, texts)
     pairs, similar = match_ids(ids, distinct)
     others = {text for name, text, label in seen if name == column and label is None}
     spared = {(id_, text) for id_, text in pairs if _spelling(id_) != _spelling(text) and _spelling(text) in others}
@@ -136,7 +135,7 @@ def find_persons(
     learned: set[tuple[str, str, str | None]] = {(column, _spelling(text), None) for text in similar}
     if by == "codes":
         earlier = {code: label for name, code, label in seen if name == column and label is not None}
-        _require_same_codes(source.name, column, earlier, set(zip(codes, named, strict=True)))
+        _require_same_codes(source.name, column, earlier, set(zip(codes.to_pylist(), named.to_pylist(), strict=True)))
         uses = Counter(labels.values())
         learned |= {(column, code, labels[code]) for _, code in pairs if code in labels and uses[labels[code]] == 1}
     matched, notes = {text for _, text in pairs}, []
@@ -166,8 +165,9 @@ def find_persons(
             )
         )
     if (records := _redcap_records(source, column, read_as, len(texts))) is not None:
-        texts = _ids_of_records(source.name, column, texts, records, matched, notes)
-    if unknown := sum(not text or is_na(text) for text in texts):
+        filled = _ids_of_records(source.name, column, _without_markers(texts).to_pylist(), records, matched, notes)
+        texts = pa.array(filled, pa.large_string())
+    if unknown := _without_markers(texts).null_count:
         notes.append(
             Message.finding(
                 "ids-missing",
@@ -177,20 +177,20 @@ def find_persons(
                 rows=unknown,
             )
         )
-    is_listed = np.fromiter((text in matched for text in texts), np.bool_, len(texts))
+    is_listed = pc.is_in(texts, value_set=pa.array(list(matched), texts.type)).to_numpy(zero_copy_only=False)
     return Matches(numbers, is_listed, frozenset(id_ for id_, _ in pairs), tuple(notes), frozenset(learned))
 
 
-def row_ids(source: TableSource, column: str, read_as: ReadAs) -> list[str | None]:
-    """Each row's id, or None if it has none. Raises `TableError`."""
+def id_column(source: TableSource, column: str, read_as: ReadAs) -> Any:
+    """An Arrow array with each row's id as text, or null if it has none. Raises `TableError`."""
     _, texts = _read_column(source, column, read_as)
-    if any(map(_ROUNDED.fullmatch, filter(None, set(texts)))):
-        raise TableError(
-            Message.of(
-                "the ids in column {column} of {name} {problem}", column=column, name=source.name, problem=_LOST_DIGITS
-            )
-        )
-    return [text if text and not is_na(text) else None for text in texts]
+    _require_all_digits(source.name, column, texts)
+    return _without_markers(texts)
+
+
+def row_ids(source: TableSource, column: str, read_as: ReadAs) -> list[str | None]:
+    """`id_column` as a list."""
+    return list(id_column(source, column, read_as).to_pylist())
 
 
 def columns_with(source: TableSource, ids: Sequence[str], read_as: ReadAs) -> list[str]:
@@ -238,13 +238,12 @@ def _redcap_records(source: TableSource, column: str, read_as: ReadAs, count: in
 def _ids_of_records(
     name: str,
     column: str,
-    texts: Sequence[str | None],
+    ids: Sequence[str | None],
     records: Sequence[str | None],
     matched: set[str],
     notes: list[str],
 ) -> list[str | None]:
     """Give each row without an id one of its record's. Raises `TableError` if a matched person's rows are unclear."""
-    ids = [text if text and not is_na(text) else None for text in texts]
     rows = list(zip(records, ids, strict=True))
     if None in ids and any(not record and id_ in matched for record, id_ in rows):
         raise TableError(
@@ -284,6 +283,32 @@ def _ids_of_records(
     return [id_ or min(known[record], default=None) for record, id_ in rows]
 
 
+def _require_all_digits(name: str, column: str, texts: Any) -> None:
+    if pc.any(pc.match_substring_regex(texts, f"^(?:{_ROUNDED.pattern})$")).as_py():
+        raise _lost_digits(name, column)
+
+
+def _lost_digits(name: str, column: str) -> TableError:
+    return TableError(
+        Message.of("the ids in column {column} of {name} {problem}", column=column, name=name, problem=_LOST_DIGITS)
+    )
+
+
+def _without_markers(texts: Any) -> Any:
+    """With null for an empty text, and for a marker of a missing value."""
+    is_known = pc.is_in(pc.ascii_lower(texts), value_set=pa.array(list(NA_VALUES), texts.type))
+    # Arrow cannot fold the case of other characters as Python does.
+    suspects = texts.filter(pc.or_(is_known, pc.invert(pc.string_is_ascii(texts))))
+    markers = pa.array(["", *filter(is_na, pc.unique(suspects).to_pylist())], texts.type)
+    return pc.if_else(pc.is_in(texts, value_set=markers), None, texts)
+
+
+def _candidates(ids: Sequence[str], texts: Any) -> list[str]:
+    """The distinct texts that match or resemble an id, and some others, in the order of the table."""
+    keys = (key for id_ in ids for key in (id_key(id_), id_key(_bare(id_)), _loose(id_)))
+    return list(filter(None, pc.unique(texts.filter(may_have_keys(texts, keys))).to_pylist()))
+
+
 def _spelling(text: str) -> str:
     return without_point_zero(fold(text))
 
@@ -321,19 +346,12 @@ def _value_labels(source: TableSource, column: str, read_as: ReadAs) -> dict[str
     return {code if isinstance(code, str) else without_point_zero(str(code)): label for code, label in labels}
 
 
-def _shown(
-    source: TableSource,
-    column: str,
-    ids: Sequence[str],
-    read_as: ReadAs,
-    codes: list[str | None],
-    named: list[str | None],
-) -> list[str | None]:
+def _shown(source: TableSource, column: str, ids: Sequence[str], read_as: ReadAs, codes: Any, named: Any) -> Any:
     """The codes or the labels, whichever Lepton shows. Raises `TableError` if the others name further rows."""
     rows = open_rows(source, columns=[column], texts={column: ()}, only=True, read_as=replace(read_as, codes=False))
     shown, hidden = (named, codes) if column in rows.value_labels else (codes, named)
-    in_shown, in_hidden = _matching(ids, shown), _matching(ids, hidden)
-    for code, label, one, other in zip(codes, named, shown, hidden, strict=True):
+    in_shown, in_hidden = _matching(ids, shown.to_pylist()), _matching(ids, hidden.to_pylist())
+    for code, label, one, other in zip(*(each.to_pylist() for each in (codes, named, shown, hidden)), strict=True):
         if other in in_hidden and one not in in_shown:
             raise TableError(
                 Message.of(
@@ -376,8 +394,8 @@ def _any_file(path: Path) -> TableSource:
 
 def _read_column(
     source: TableSource, column: str, read_as: ReadAs, say: Callable[[str], None] = lambda note: None
-) -> tuple[Numbers, list[str | None]]:
-    """Each row's number and id."""
+) -> tuple[Numbers, Any]:
+    """Each row's number, and an Arrow array of their ids as text."""
     rows = open_rows(source, columns=[column], texts={column: ()}, only=True, read_as=read_as)
     for note in rows.notes:
         say(f"{source.name}: {note}")
@@ -392,18 +410,11 @@ def _read_column(
         )
     if rows.broken is not None:
         raise TableError(f"{source.name}, row {rows.broken.row}: {rows.broken.reason}")
-    numbers, texts = [], list[str | None]()
+    numbers, texts = [], []
     for batch in rows.batches:
         cells = plain(batch.cells[column])
         if column in rows.rounded or has_lost_digits(batch.cells[column]):
-            raise TableError(
-                Message.of(
-                    "the ids in column {column} of {name} {problem}",
-                    column=column,
-                    name=source.name,
-                    problem=_LOST_DIGITS,
-                )
-            )
+            raise _lost_digits(source.name, column)
         if pa.types.is_nested(cells.type):
             raise TableError(
                 Message.of(
@@ -414,5 +425,8 @@ def _read_column(
                 )
             )
         numbers.append(batch.rows)
-        texts += id_texts(cells)
-    return np.concatenate(numbers), texts
+        if pa.types.is_string(cells.type) or pa.types.is_integer(cells.type):
+            texts.append(cells.cast(pa.large_string()))
+        else:
+            texts.append(pa.array(id_texts(cells), pa.large_string()))
+    return np.concatenate(numbers), pa.concat_arrays(texts)

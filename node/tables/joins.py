@@ -1,17 +1,20 @@
 """Joins two tables on a column of ids. Messages quote no cell, because one table may be another member's."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Any, Final
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from node.base.messages import Message
+from node.tables.cache import caching_reads
 from node.tables.errors import TableError
-from node.tables.ids import row_ids
+from node.tables.ids import id_column, row_ids
 from node.tables.matcher import id_key
 from node.tables.matching import match_names
 from node.tables.raw import listed
@@ -19,9 +22,14 @@ from node.tables.read_as import ReadAs
 from node.tables.reading import column_names, open_rows
 from node.tables.redcap import ids_by_record, key_columns
 from node.tables.retyped_ids import changes_ids, reads_as
+from node.tables.similar_ids import rough_keys
 from node.tables.sources import TableSource
 from node.tables.typed import plain, with_lossless_types
 
+_Groups = NDArray[np.int32]
+"""For each row, the number that stands for its id in both tables."""
+_NO_ID: Final = 0
+"""The number of a row that has no id, or that is left out."""
 _ORDERED: Final = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal, pa.types.is_temporal)
 
 
@@ -33,8 +41,8 @@ class Side:
     table: Any
     """A `pyarrow.Table`."""
     key: str
-    ids: Sequence[str | None]
-    """Each row's id, or None if it has none."""
+    ids: Any
+    """See `id_column`."""
     labelled: tuple[str, ...]
     """The columns whose cells are value labels."""
     notes: tuple[str, ...]
@@ -48,6 +56,10 @@ class Side:
             if reads_as(texts, standard):
                 return texts
         return self.table[name].take(rows)
+
+    def shares_an_id(self, other: Side) -> bool:
+        """Whether both tables have an id in the same spelling."""
+        return bool(pc.any(pc.is_in(self.ids, value_set=other.ids, skip_nulls=True)).as_py())
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,19 +82,21 @@ class Join:
     notes: tuple[str, ...]
 
 
+@caching_reads(keeps_all_rows=True)
 def read_side(source: TableSource, name: str, key: str, read_as: ReadAs) -> Side:
     """Read a table. Raises `TableError`."""
-    ids = row_ids(source, key, read_as)
+    ids = id_column(source, key, read_as)
     side = _read(source, name, key, ids, read_as)
     if len(ids) != side.table.num_rows:
         raise TableError(f"cannot tell which lines of {name} are rows. Remove its totals and footnotes")
     return _with_ids_of_records(side, source, read_as)
 
 
+@caching_reads(keeps_all_rows=True)
 def read_columns(source: TableSource, read_as: ReadAs) -> tuple[dict[str, Any], tuple[str, ...]]:
     """All columns as a join would store them, and the names of those with value labels. Raises `TableError`."""
-    side = _read(source, source.name, "", (), read_as)
-    rows = pa.array(range(side.table.num_rows), pa.int64())
+    side = _read(source, source.name, "", pa.array([], pa.large_string()), read_as)
+    rows = pa.array(np.arange(side.table.num_rows))
     return {name: side.take(name, rows) for name in side.table.column_names}, side.labelled
 
 
@@ -92,10 +106,9 @@ def join(first: Side, second: Side, choice: Choice | None = None, *, is_left: bo
     A left join also keeps the first table's rows without a match, with missing values in the second's columns.
     """
     notes: list[str] = []
-    second_ids = _respelled(second.ids, first.ids, notes)
-    groups = [_rows_by_id(first.ids), _rows_by_id(second_ids)]
-    shared = groups[0].keys() & groups[1].keys()
-    if not shared:
+    groups, count = _numbered(first.ids, second.ids, notes)
+    is_shared = (_sizes(groups[0], count) > 0) & (_sizes(groups[1], count) > 0)
+    if not is_shared.any():
         problem = Message.of(
             "no id in {key} of {name} is in {other_key} of {other}: check {--on}",
             key=first.key,
@@ -106,29 +119,28 @@ def join(first: Side, second: Side, choice: Choice | None = None, *, is_left: bo
         if not is_left:
             raise TableError(problem)
         notes.append(Message.finding("join-no-match", "{problem}", problem=problem))
-    first_unmatched, second_unmatched = (sum(id_ not in shared for id_ in ids) for ids in (first.ids, second_ids))
+    first_unmatched, second_unmatched = (int(np.count_nonzero(~is_shared[own])) for own in groups)
     for at in (1,) if is_left else (0, 1):
-        groups[at] = {id_: rows for id_, rows in groups[at].items() if id_ in shared}
+        groups[at] = np.where(is_shared[groups[at]], groups[at], _NO_ID)
     if choice is not None:
         for at in _sides_to_reduce((first, second), groups, choice, notes):
             groups[at] = _choose((first, second)[at], groups[at], choice, notes, keeps_ids=is_left and at == 0)
-    repeated = [sum(len(rows) > 1 for id_, rows in own.items() if id_ in shared) for own in groups]
+    repeated = [np.count_nonzero(is_shared & (_sizes(own, count) > 1)) for own in groups]
     if all(repeated):
         raise TableError(
             f"the join is many-to-many: {repeated[0]:,} of the ids repeat in {first.name}, and {repeated[1]:,} in "
             f"{second.name}. Keep one row for each id with --first COLUMN or --last COLUMN, or remove the duplicates"
         )
-    pairs = _pairs(first, groups[0], groups[1], is_left=is_left)
-    if not pairs:
+    first_rows, second_rows = _pairs(first, groups[0], groups[1], is_left=is_left)
+    if not len(first_rows):
         raise TableError("no matching row has a value in the column of --first or --last: choose another")
-    first_rows, second_rows = (pa.array(rows, pa.int64()) for rows in zip(*pairs, strict=True))
     names = _names(first, second, notes)
     columns = {name: first.take(name, first_rows) for name in first.table.column_names}
     columns |= {new: second.take(name, second_rows) for name, new in names[1].items() if name != second.key}
     return Join(pa.table(columns), names, (first_unmatched, second_unmatched), tuple(notes))
 
 
-def _read(source: TableSource, name: str, key: str, ids: Sequence[str | None], read_as: ReadAs) -> Side:
+def _read(source: TableSource, name: str, key: str, ids: Any, read_as: ReadAs) -> Side:
     keys = [key] if key else []
     rows = open_rows(source, columns=keys, texts=dict.fromkeys(keys, ()), read_as=read_as)
     cells = pa.Table.from_batches([batch.cells for batch in rows.batches])
@@ -141,26 +153,23 @@ def _read(source: TableSource, name: str, key: str, ids: Sequence[str | None], r
     return Side(name, table, key, ids, tuple(rows.value_labels), rows.notes, originals)
 
 
-def _pairs(
-    first: Side, own: Mapping[str, list[int]], others: Mapping[str, list[int]], *, is_left: bool
-) -> list[tuple[int, int | None]]:
-    """The positions in both tables of each joined row."""
-    chosen = {row for rows in own.values() for row in rows}
-    pairs: list[tuple[int, int | None]] = []
-    for row, id_ in enumerate(first.ids):
-        if id_ is not None and row not in chosen:
-            continue
-        if id_ is not None and id_ in others:
-            pairs.extend((row, other) for other in others[id_])
-        elif is_left:
-            pairs.append((row, None))
-    return pairs
+def _pairs(first: Side, own: _Groups, others: _Groups, *, is_left: bool) -> tuple[Any, Any]:
+    """The positions in both tables of the joined rows."""
+    is_kept = own != _NO_ID
+    if is_left:
+        is_kept |= first.ids.is_null().to_numpy(zero_copy_only=False)
+    rows, other_rows = np.flatnonzero(is_kept), np.flatnonzero(others != _NO_ID)
+    left = pa.table({"id": own[rows], "first": rows})
+    right = pa.table({"id": others[other_rows], "second": other_rows})
+    pairs = left.join(right, "id", join_type="left outer" if is_left else "inner", use_threads=False)
+    pairs = pairs.sort_by([("first", "ascending"), ("second", "ascending")])
+    return pairs["first"].combine_chunks(), pairs["second"].combine_chunks()
 
 
 def _with_ids_of_records(side: Side, source: TableSource, read_as: ReadAs) -> Side:
     """REDCap fills a field in only one of a record's rows. The others get its id, so opt-outs find them too."""
     keys = key_columns(column_names(source, read_as))
-    if keys is None or None not in side.ids:
+    if keys is None or not side.ids.null_count:
         return side
     if keys.record is None:
         raise TableError(
@@ -172,13 +181,13 @@ def _with_ids_of_records(side: Side, source: TableSource, read_as: ReadAs) -> Si
     all_ids = row_ids(source, side.key, every_row)
     known = ids_by_record(row_ids(source, keys.record, every_row), all_ids)
     ids = []
-    for record, id_ in zip(row_ids(source, keys.record, read_as), side.ids, strict=True):
+    for record, id_ in zip(row_ids(source, keys.record, read_as), side.ids.to_pylist(), strict=True):
         if id_ is None and len(known[record]) > 1:
             raise TableError(
                 f"{side.name} has a row without {side.key} whose REDCap record has several: correct that record's ids"
             )
         ids.append(id_ or min(known[record], default=None))
-    filled = side.ids.count(None) - ids.count(None)
+    filled = side.ids.null_count - ids.count(None)
     if not filled:
         return side
     rows = open_rows(source, columns=[side.key], texts={side.key: ()}, only=True, read_as=every_row)
@@ -192,7 +201,7 @@ def _with_ids_of_records(side: Side, source: TableSource, read_as: ReadAs) -> Si
         count=filled,
         column=side.key,
     )
-    return replace(side, table=table, ids=ids, notes=(*side.notes, note))
+    return replace(side, table=table, ids=pa.array(ids, pa.large_string()), notes=(*side.notes, note))
 
 
 def _originals(source: TableSource, read_as: ReadAs, standard: Any, converted: Any) -> dict[str, tuple[Any, Any]]:
@@ -212,43 +221,56 @@ def _originals(source: TableSource, read_as: ReadAs, standard: Any, converted: A
     return originals
 
 
-def _respelled(ids: Sequence[str | None], others: Sequence[str | None], notes: list[str]) -> list[str | None]:
-    """The ids as the other table spells them. 7 matches 007, unless either table has both."""
-    own, theirs = _only_spellings(ids), _only_spellings(others)
-    spellings = {text: theirs[key] for key, text in own.items() if theirs.get(key, text) != text}
-    if spellings:
+def _numbered(first: Any, second: Any, notes: list[str]) -> tuple[list[_Groups], int]:
+    """The groups of both tables' ids, and how many numbers there are, including `_NO_ID`."""
+    encoded = pa.concat_arrays([first, second]).dictionary_encode()
+    spellings = pa.concat_arrays([pa.array([""], first.type), encoded.dictionary])
+    own, others = np.split(encoded.indices.fill_null(-1).to_numpy() + 1, [len(first)])
+    numbers = np.arange(len(spellings), dtype=np.int32)
+    if respelled := _respelled(spellings, _sizes(own, len(numbers)) > 0, _sizes(others, len(numbers)) > 0):
+        numbers[list(respelled)] = list(respelled.values())
         notes.append(
             Message.finding(
                 "join-adjusted",
                 "{count:,} of the ids match with another spelling, such as leading zeros or capitals",
-                count=len(spellings),
+                count=len(respelled),
             )
         )
-    return [None if id_ is None else spellings.get(id_, id_) for id_ in ids]
+    return [own, numbers[others]], len(numbers)
 
 
-def _only_spellings(ids: Iterable[str | None]) -> dict[Decimal | str, str]:
-    keys = {text: id_key(text) for text in set(ids) if text is not None}
-    counts = Counter(keys.values())
-    return {key: text for text, key in keys.items() if counts[key] == 1}
+def _respelled(spellings: Any, in_first: NDArray[np.bool_], in_second: NDArray[np.bool_]) -> dict[int, int]:
+    """For each id of the second table that the first spells differently, that number.
+
+    7 matches 007, unless either table has both.
+    """
+    only_first, only_second = in_first & ~in_second, in_second & ~in_first
+    if not (only_first.any() and only_second.any()):
+        return {}
+    rough = rough_keys(spellings).dictionary_encode().indices.to_numpy()
+    is_candidate = np.isin(rough, rough[only_first]) & np.isin(rough, rough[only_second])
+    theirs = _only_spellings(spellings, np.flatnonzero(is_candidate & in_first))
+    own = _only_spellings(spellings, np.flatnonzero(is_candidate & in_second))
+    return {number: theirs[key] for key, number in own.items() if theirs.get(key, number) != number}
 
 
-def _rows_by_id(ids: Iterable[str | None]) -> dict[str, list[int]]:
-    groups: dict[str, list[int]] = {}
-    for row, id_ in enumerate(ids):
-        if id_ is not None:
-            groups.setdefault(id_, []).append(row)
-    return groups
+def _only_spellings(spellings: Any, numbers: NDArray[np.intp]) -> dict[Decimal | str, int]:
+    keys = list(map(id_key, spellings.take(numbers).to_pylist()))
+    counts = Counter(keys)
+    return {key: number for key, number in zip(keys, numbers.tolist(), strict=True) if counts[key] == 1}
 
 
-def _sides_to_reduce(
-    sides: Sequence[Side], groups: Sequence[Mapping[str, list[int]]], choice: Choice, notes: list[str]
-) -> list[int]:
+def _sizes(groups: _Groups, count: int = 0) -> NDArray[np.intp]:
+    """How many rows each id has."""
+    return np.bincount(groups[groups != _NO_ID], minlength=count)
+
+
+def _sides_to_reduce(sides: Sequence[Side], groups: Sequence[_Groups], choice: Choice, notes: list[str]) -> list[int]:
     """The tables that have the column and repeated ids."""
     having = [at for at, side in enumerate(sides) if match_names([choice.column], side.table.column_names)]
     if not having:
         raise TableError(f"neither table has a column {choice.column}: name the one with the visits' dates or numbers")
-    repeating = [at for at, own in enumerate(groups) if any(len(rows) > 1 for rows in own.values())]
+    repeating = [at for at, own in enumerate(groups) if (_sizes(own) > 1).any()]
     if not repeating:
         return having[-1:]
     reduced = [at for at in repeating if at in having]
@@ -266,37 +288,36 @@ def _sides_to_reduce(
     return reduced
 
 
-def _choose(
-    side: Side, groups: Mapping[str, list[int]], choice: Choice, notes: list[str], *, keeps_ids: bool
-) -> dict[str, list[int]]:
+def _choose(side: Side, groups: _Groups, choice: Choice, notes: list[str], *, keeps_ids: bool) -> _Groups:
     """With `keeps_ids`, an id keeps a row even if none of its rows has a value."""
     name = next(iter(match_names([choice.column], side.table.column_names)))
     cells = plain(side.table[name].combine_chunks())
     if not any(is_type(cells.type) for is_type in _ORDERED):
         raise TableError(f"column {name} of {side.name} has text, which has no order: name one with dates or numbers")
-    ranks = pc.rank(cells, tiebreaker="dense").to_pylist()
-    is_missing = pc.is_null(cells, nan_is_null=True).to_pylist()
-    pick = max if choice.is_last else min
-    chosen = {}
-    ties = undated = 0
-    for id_, rows in groups.items():
-        dated = [(ranks[row], row) for row in rows if not is_missing[row]]
-        undated += len(rows) - len(dated)
-        if dated:
-            rank, row = pick(dated)
-            chosen[id_] = [row]
-            ties += sum(other == rank for other, _ in dated) > 1
-        elif keeps_ids:
-            chosen[id_] = [pick(rows)]
+    rows = np.flatnonzero(groups != _NO_ID)
+    is_missing = pc.is_null(cells, nan_is_null=True).to_numpy(zero_copy_only=False)
+    ranks = np.where(is_missing, 0, pc.rank(cells, tiebreaker="dense").to_numpy().astype(np.int64))
+    sign = -1 if choice.is_last else 1
+    # This sorts by id, and puts each id's best row first.
+    rows = rows[np.lexsort((sign * rows, sign * ranks[rows], is_missing[rows], groups[rows]))]
+    best = rows[np.diff(groups[rows], prepend=_NO_ID) != 0]
+    kept = best if keeps_ids else best[~is_missing[best]]
+    chosen = np.full_like(groups, _NO_ID)
+    chosen[kept] = groups[kept]
+    best_ranks = np.zeros(groups.max(initial=_NO_ID) + 1, np.int64)
+    best_ranks[groups[best]] = ranks[best]
+    is_as_good = ~is_missing & (ranks == best_ranks[groups])
+    ties = np.count_nonzero(_sizes(groups[is_as_good]) > 1)
+    undated = np.count_nonzero(is_missing[rows])
     which = "last" if choice.is_last else "first"
     if undated:
-        lost = len(groups) - len(chosen)
+        lost = len(best) - len(kept)
         notes.append(
             Message.finding(
                 "join-adjusted",
                 "{column} is missing in {count:,} of the matching rows. Ids left out for having no other: {lost:,}",
                 column=name,
-                count=undated,
+                count=int(undated),
                 lost=lost,
             )
         )
@@ -305,7 +326,7 @@ def _choose(
             Message.finding(
                 "join-adjusted",
                 "for {count:,} of the ids, several rows have the {which} {column}. The {which} in the table is kept",
-                count=ties,
+                count=int(ties),
                 which=which,
                 column=name,
             )

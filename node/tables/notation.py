@@ -47,6 +47,8 @@ _SHAPES: Final = {
     "day or month first": f"^[0-9]{{1,2}}[/-][0-9]{{1,2}}[/-][0-9]{{4}}{_TIME_OF_DAY}$",
     "truth": "^([Tt]rue|TRUE|[Ff]alse|FALSE)$",
 }
+_SHAPE_START = f"^([+.,0-9-]|({MONTHS})[a-z]*[ .]+[0-9])|{_SHAPES['truth']}"
+"""Matches every cell that has one of the shapes."""
 _BY_POINT = ("point", "point, thousands by comma")
 _BY_COMMA = ("comma", "comma, thousands by point", "comma, thousands by space")
 _AMBIGUOUS = ("point or thousands", "comma or thousands")
@@ -434,7 +436,9 @@ def _only(choices: Sequence[tuple[Any, set[str]]]) -> Any:
 def _possible_shapes(cells: Any) -> list[str]:
     """The shapes that some of these cells may have."""
     if len(cells) > _FEW_CELLS:
-        return list(_SHAPES)
+        # The first cell is tried alone, because it settles the question for most columns of numbers and dates.
+        starts = (pc.match_substring_regex(sample, _SHAPE_START) for sample in (cells[:1], cells))
+        return list(_SHAPES) if any(pc.any(matches).as_py() for matches in starts) else []
     texts = cells.to_pylist()
     return [shape for shape, pattern in _SHAPES.items() if any(re.search(pattern, text) for text in texts)]
 

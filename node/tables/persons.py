@@ -4,8 +4,9 @@ Only its name, or REDCap's layout, can tell `patient_id` from `hospital_id` or `
 column that is suspected for its values gets a warning, but never becomes a job's unit by itself.
 """
 
+import math
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Any, Final
@@ -16,9 +17,10 @@ import pyarrow.compute as pc
 from node.base.column_names import ID_PATTERN, is_named_as_subject_id, named_like_person_ids
 from node.base.messages import Message
 from node.tables.layout import is_na
+from node.tables.matcher import stored_forms
 from node.tables.matching import name_words
 from node.tables.raw import Batch
-from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.read_as import AUTO_DETECT, ReadAs, parse_number
 from node.tables.reading import column_names, open_rows
 from node.tables.redcap import key_columns
 from node.tables.repeating_ids import columns_to_examine, find_repeating_id
@@ -126,6 +128,20 @@ def canonical_id(value: Any, exact_max: int) -> str:
         text = f"{number:f}"
     text = whole[1] if (whole := _WHOLE_NUMBER.fullmatch(text)) else text
     return "0" if text == "-0" else text
+
+
+def may_have_ids(cells: Any, ids: Collection[str]) -> Any:
+    """For the output of `plain`, at least the cells whose `cell_texts` have one of these `canonical_id`s."""
+    if pa.types.is_floating(cells.type):
+        numbers = [number for id_ in ids if (number := parse_number(id_)) is not None]
+        forms = [form for number in numbers for form in stored_forms(number, pa.float32())]
+        is_listed = pc.is_in(cells, value_set=pa.array([-0.0, -math.inf, math.inf, *forms], cells.type))
+        return cells.filter(is_listed)
+    if not (pa.types.is_string(cells.type) or pa.types.is_integer(cells.type)):
+        return cells
+    texts = as_text(cells)
+    is_respelled = pc.match_substring_regex(texts, f"^(?:{_WHOLE_NUMBER.pattern}|{_EXPONENT_FORM.pattern}|-0)$")
+    return cells.filter(pc.or_(pc.is_in(texts, value_set=pa.array(list(ids), pa.string())), is_respelled))
 
 
 def _open(source: TableSource, names: Sequence[str], read_as: ReadAs) -> Rows:

@@ -9,29 +9,28 @@ Doubts about a readable table are findings among `Rows.notes`, and never errors,
 command passes those notes to `require_accepted` before it acts.
 """
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
+from functools import partial
 from itertools import chain
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
-from node.base.file_limits import COLUMNS_MAX, EMPTY_ROWS_MAX, OversizedError, require_shape
+from node.base.file_limits import COLUMNS_MAX, OversizedError
 from node.base.messages import Message
 from node.base.read_hints import misread_warning
 from node.base.table_formats import STATISTICAL_KINDS
-from node.tables.column_hints import ColumnHints, resolve_hints
-from node.tables.declared_codes import without_codes
+from node.tables.cache import cached, cached_batches
+from node.tables.column_hints import resolve_hints
 from node.tables.delimited import read_delimited
 from node.tables.errors import TableError, reporting_limits
 from node.tables.excel_dates import date_type, from_serials
 from node.tables.jsonlines import read_json_lines
-from node.tables.matcher import Legacy
 from node.tables.matching import match_names
 from node.tables.notation import (
-    FormatDetector,
     Notation,
     decimal_mark,
     decimal_of_codes,
@@ -40,7 +39,7 @@ from node.tables.notation import (
 )
 from node.tables.parquet import read_parquet
 from node.tables.parquet_parts import read_parts
-from node.tables.raw import Batch, BrokenRow, RawTable
+from node.tables.raw import Batch, RawTable
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.reader_notes import (
     for_private_work,
@@ -54,12 +53,12 @@ from node.tables.readstat.column_count import columns_min
 from node.tables.readstat.stored import METADATA_KEY, StoredVariables
 from node.tables.readstat.table import read_statistical_file, variable_names
 from node.tables.redcap import choose_rows, key_columns
-from node.tables.remarks import LAST_ROWS, last_row, last_rows, slice_batch, without_empty_rows
+from node.tables.remarks import without_empty_rows
 from node.tables.repeated_names import require_unambiguous, with_distinct_names
 from node.tables.rows import Rows
+from node.tables.scanning import Scan, data_rows, scan_table
 from node.tables.sources import TableSource
 from node.tables.sum_rows import (
-    SMALL_BYTES_MAX,
     numeric_columns,
     sum_row_warnings,
     summary_row_warnings,
@@ -106,7 +105,12 @@ def open_rows(
     require_answers_kept(source.name, table, selected, texts, numbers, missing)
     hints = resolve_hints(source.name, table.names, read_as)
     with reporting_limits(source.name):
-        scan = _scan(table, hints, read_as, selected if in_memory else None)
+        if in_memory or _has_variables(source, table):
+            scan = scan_table(table, hints, read_as, selected if in_memory else None)
+        else:
+            shared = cached(source, ("scan", _unlabelled(read_as)), lambda: scan_table(table, hints, read_as, None))
+            # Each reader sets the categories of its own copy.
+            scan = replace(shared)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
     notations = scan.detector.notations(read_as, text_columns, table.gaps)
     layout_notes = _layout_notes(source, table, scan, notations, read_as)
@@ -226,12 +230,24 @@ def _read(
             if METADATA_KEY in table.metadata:
                 labelled = read_statistical_file(source, read_as, texts, numbers, StoredVariables(source, table))
                 table = replace(labelled, metadata=table.metadata)
+    if not _has_variables(source, table):
+        table = replace(table, batches=partial(cached_batches, source, ("rows", _unlabelled(read_as)), table.batches))
     table = with_distinct_names(table)
     if not read_as.units:
         return table
     return replace(
         table, batches=lambda: (without_units(batch, read_as.units) for batch in table.batches()), select=None
     )
+
+
+def _has_variables(source: TableSource, table: RawTable) -> bool:
+    """Whether the table may have value labels. Its cells then depend on the values that the reader expects."""
+    return source.kind in STATISTICAL_KINDS or METADATA_KEY in table.metadata
+
+
+def _unlabelled(read_as: ReadAs) -> ReadAs:
+    """The hints that matter for a table without value labels."""
+    return replace(read_as, codes=False)
 
 
 def _hinted_notations(
@@ -264,130 +280,8 @@ def _require_few_columns(name: str, count: int) -> None:
             raise OversizedError(COLUMNS_MAX, "columns", "export only the columns that you need")
 
 
-@dataclass(slots=True)
-class _Scan:
-    """The result of the first pass."""
-
-    detector: FormatDetector
-    hints: ColumnHints
-    legacy: Legacy
-    rounded: Collection[str]
-    categories: dict[str, Collection[str]] = field(default_factory=dict)
-    """The columns that are not numeric, with their categories if these are known. Set after the pass."""
-    rows: int = 0
-    """The last row's number."""
-    count: int = 0
-    broken: BrokenRow | None = None
-    last_row: int = 0
-    """The last data row. Only totals and footnotes follow it."""
-    has_remarks: bool = False
-    tail: Batch | None = None
-    """The last rows of a hand-editable table that are not empty, including any totals and footnotes."""
-    small: list[Batch] | None = field(default_factory=list)
-    """Likewise, all its rows. None if the table is too large to keep."""
-    empty: list[int] = field(default_factory=list)
-    doubts: dict[str, str] = field(default_factory=dict)
-    kept: deque[Batch] = field(default_factory=deque)
-    """The non-empty rows, if the second pass is not to parse the file again."""
-
-    def keep_for_totals(self, batch: Batch) -> None:
-        """Update `tail` and `small`. The last batch can be short, as when a file ends without a line break."""
-        self.tail = last_rows(self.tail, batch, 2 * LAST_ROWS)
-        if self.small is not None:
-            self.small.append(batch)
-            if sum(kept.cells.nbytes for kept in self.small) > SMALL_BYTES_MAX:
-                self.small = None
-
-    def take_kept(self) -> Iterator[Batch]:
-        while self.kept:
-            yield self.kept.popleft()
-
-    def observe(self, batch: Batch) -> None:
-        """Update the format statistics. Declared codes don't count: -9 says nothing about a column of dates."""
-        if self.hints.missing:
-            names = batch.cells.schema.names
-            columns = [self.without_codes(*column) for column in zip(names, batch.cells.columns, strict=True)]
-            batch = replace(batch, cells=pa.RecordBatch.from_arrays(columns, names=names))
-        self.detector.update(batch)
-
-    def without_codes(self, name: str, raw_cells: Any) -> Any:
-        """The cells without the declared codes that can be recognized before the column's format is known."""
-        return self.without(name, raw_cells, self.hints.missing.get(name, ()), is_standard_form=False)
-
-    def without(self, name: str, cells: Any, codes: Collection[str], *, is_standard_form: bool = True) -> Any:
-        """A column's cells with null for each of these codes."""
-        return without_codes(
-            cells,
-            codes,
-            categories=self.categories.get(name),
-            stored=pa.float32() if name in self.rounded and not self.legacy else None,
-            legacy=self.legacy,
-            is_standard_form=is_standard_form,
-        )
-
-    @property
-    def notes(self) -> list[str]:
-        notes = [] if self.count else [Message.of("there are no rows below the header")]
-        if self.empty:
-            rows = (
-                Message.of("1 row that is")
-                if len(self.empty) == 1
-                else Message.of("{count} rows that are", count=len(self.empty))
-            )
-            notes.append(
-                Message.finding(
-                    "rows-empty",
-                    "skipped {rows} empty or a repeated header (first in row {row})",
-                    rows=rows,
-                    row=self.empty[0],
-                )
-            )
-        if self.has_remarks:
-            notes.append(
-                Message.finding("lines-skipped", "skipped the totals or footnotes below row {row}", row=self.last_row)
-            )
-        return notes
-
-
-def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Sequence[str] | None) -> _Scan:
-    """Scan all rows, holding back the last few until it is clear whether they are data, totals or footnotes."""
-    scan = _Scan(FormatDetector(table.names), hints, "option" if read_as.is_legacy else None, table.rounded)
-    tail: Batch | None = None
-    broken: list[BrokenRow] = []
-    for batch in table.batches():
-        if tail is not None:
-            scan.observe(tail)
-        broken += batch.broken
-        scan.doubts = {**batch.doubts, **scan.doubts}
-        non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
-        if non_empty is not batch:
-            scan.empty += np.setdiff1d(batch.rows, non_empty.rows, assume_unique=True).tolist()
-        if table.is_hand_editable and len(non_empty.rows):
-            scan.keep_for_totals(non_empty)
-        if kept_columns is not None:
-            scan.kept.append(replace(non_empty, cells=non_empty.cells.select(kept_columns)))
-        scan.rows = max([scan.rows, *batch.rows[-1:].tolist(), *(row.row for row in batch.broken[-1:])])
-        require_shape(rows=scan.rows)
-        if len(scan.empty) > EMPTY_ROWS_MAX:
-            raise OversizedError(EMPTY_ROWS_MAX, "empty rows", "delete them")
-        rest = max(0, len(non_empty.rows) - LAST_ROWS)
-        scan.observe(slice_batch(non_empty, 0, rest))
-        if rest or tail is None or len(non_empty.rows):
-            tail = slice_batch(non_empty, rest)
-    scan.last_row = scan.rows
-    if tail is not None:
-        if table.is_hand_editable:
-            remarks = {row.row for row in broken if row.is_footnote}
-            scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks, read_as)
-        scan.has_remarks = not set(range(scan.last_row + 1, scan.rows + 1)) <= set(scan.empty)
-        scan.observe(_data_rows(tail, scan))
-    scan.broken = broken[0] if broken and broken[0].row <= scan.last_row else None
-    scan.count = scan.last_row - sum(row <= scan.last_row for row in scan.empty)
-    return scan
-
-
 def _layout_notes(
-    source: TableSource, table: RawTable, scan: _Scan, notations: Mapping[str, Notation], read_as: ReadAs
+    source: TableSource, table: RawTable, scan: Scan, notations: Mapping[str, Notation], read_as: ReadAs
 ) -> list[str]:
     """The findings that the rows may not be those that the owner means."""
     notes = selection_notes(source, read_as)
@@ -397,34 +291,34 @@ def _layout_notes(
     return [*notes, *_total_notes(table, scan, notations)]
 
 
-def _total_notes(table: RawTable, scan: _Scan, notations: Mapping[str, Notation]) -> list[str]:
+def _total_notes(table: RawTable, scan: Scan, notations: Mapping[str, Notation]) -> list[str]:
     if scan.tail is None or scan.count < 2:
         return []
     batches: Iterable[Batch]
     if scan.small is None:
-        batches, names = _non_empty(table), towering_columns(_data_rows(scan.tail, scan), notations)
+        batches, names = _non_empty(table), towering_columns(data_rows(scan.tail, scan), notations)
     else:
         batches, names = scan.small, numeric_columns(notations)
     scan.small = None
-    return sum_row_warnings((_data_rows(batch, scan) for batch in batches), names, notations)
+    return sum_row_warnings((data_rows(batch, scan) for batch in batches), names, notations)
 
 
-def _why_misread(source: TableSource, table: RawTable, scan: _Scan, read_as: ReadAs) -> str | None:
+def _why_misread(source: TableSource, table: RawTable, scan: Scan, read_as: ReadAs) -> str | None:
     """How a workbook with `layout=0.5` differs from what a new approval would read."""
     current = replace(read_as, has_legacy_layout=False)
     try:
         # A private study would ask for a range, which says nothing about the rows that are read.
         other = open_raw(source, replace(current, is_cellwise=False))
-        other_scan = _scan(other, resolve_hints(source.name, other.names, AUTO_DETECT), current, None)
+        other_scan = scan_table(other, resolve_hints(source.name, other.names, AUTO_DETECT), current, None)
     except TableError, OversizedError:
         return "a new approval would refuse it; lepton data convert shows why"
     if other_scan.count != scan.count:
         return f"it has {other_scan.count:,} rows of data, but {scan.count:,} are read"
 
-    def rows(raw: RawTable, scanned: _Scan) -> Iterator[Any]:
+    def rows(raw: RawTable, scanned: Scan) -> Iterator[Any]:
         # Empty columns beside an Excel table make no difference.
         for batch in _non_empty(raw):
-            for row in _data_rows(batch, scanned).cells.to_pylist():
+            for row in data_rows(batch, scanned).cells.to_pylist():
                 yield {name: cell for name, cell in row.items() if cell is not None}
 
     if any(first != second for first, second in zip(rows(table, scan), rows(other, other_scan), strict=False)):
@@ -433,7 +327,7 @@ def _why_misread(source: TableSource, table: RawTable, scan: _Scan, read_as: Rea
 
 
 def _unmatched_codes(
-    table: RawTable, notations: Mapping[str, Notation], columns: Sequence[str], scan: _Scan
+    table: RawTable, notations: Mapping[str, Notation], columns: Sequence[str], scan: Scan
 ) -> list[tuple[str, str]]:
     """(column, code) for each declared code that no cell has. Reads only until it has seen them all."""
     declared = [(name, code) for name in columns for code in scan.hints.missing.get(name, ())]
@@ -449,7 +343,7 @@ def _unmatched_codes(
         return bool(scan.without(name, cells, [code]).null_count > cells.null_count)
 
     for batch in _non_empty(part):
-        cells = _data_rows(batch, scan).cells
+        cells = data_rows(batch, scan).cells
         pending = [(name, code) for name, code in pending if not occurs(cells[part.names.index(name)], name, code)]
         if not pending:
             break
@@ -461,16 +355,11 @@ def _non_empty(table: RawTable) -> Iterator[Batch]:
         yield without_empty_rows(batch) if table.is_hand_editable else batch
 
 
-def _data_rows(batch: Batch, scan: _Scan) -> Batch:
-    """The batch without totals and footnotes."""
-    return slice_batch(batch, 0, int(np.searchsorted(batch.rows, scan.last_row, "right")))
-
-
 def _batches(
     batches: Iterator[Batch],
     notations: Mapping[str, Notation],
     names: Mapping[str, str],
-    scan: _Scan,
+    scan: Scan,
     dates: Mapping[str, str],
 ) -> Iterator[Batch]:
     """`dates` has the type of each column of Excel serial numbers."""
@@ -478,7 +367,7 @@ def _batches(
     empty_cells = pa.RecordBatch.from_arrays([pa.array([], pa.string()) for _ in names], names=list(names))
     first = next(batches, Batch(np.empty(0, np.int64), empty_cells, (), 0))
     for batch in chain([first], batches):
-        non_empty = _data_rows(batch, scan)
+        non_empty = data_rows(batch, scan)
         columns = []
         for name in names:
             cells = to_standard_form(scan.without_codes(name, non_empty.cells.column(name)), notations[name])

@@ -36,6 +36,11 @@ def split_at_rows(pieces: Iterator[tuple[bytes, int]], name: str) -> Iterator[tu
         yield rest, read, _is_left_open(rest)
 
 
+def count_byte(text: bytes | memoryview, byte: bytes) -> int:
+    """Several times as fast as `bytes.count`."""
+    return int(np.count_nonzero(np.frombuffer(text, np.uint8) == ord(byte)))
+
+
 def _is_left_open(text: bytes) -> bool:
     """Whether a quoted cell runs to the end of the text without being closed."""
     return text.count(b'"') % 2 == 1 and any(match[1] == b"" for match in _QUOTED.finditer(text))
@@ -44,7 +49,7 @@ def _is_left_open(text: bytes) -> bool:
 def rows_end(text: bytes) -> int:
     """The position after the last line break that ends a row; 0 if there is none."""
     end = text.rfind(b"\n") + 1
-    if text.count(b'"', 0, end) % 2:
+    if count_byte(memoryview(text)[:end], b'"') % 2:
         # After an odd number of quotes, a line break is inside a cell: go back to the line in which that cell begins.
         characters = np.frombuffer(text, np.uint8, end)
         is_quoted = np.logical_xor.accumulate(characters == ord('"'))

@@ -17,7 +17,7 @@ from pyarrow import parquet
 
 from node.tables.errors import TableError
 from node.tables.matcher import cell_texts
-from node.tables.persons import canonical_id
+from node.tables.persons import canonical_id, may_have_ids
 from node.tables.raw import Batch, Numbers
 from node.tables.read_as import ReadAs
 from node.tables.reading import column_names, open_raw, open_rows
@@ -97,7 +97,8 @@ def vanishing_values(source: TableSource, removed: Numbers, read_as: ReadAs) -> 
     for batch in rows.reread(rows.names):
         others = batch.cells.filter(pa.array(~np.isin(batch.rows, removed)))
         for name, own in vanishing.items():
-            own -= values(others[name]) if own else set()
+            if own:
+                own -= values(may_have_ids(plain(others[name]), own))
     return {name: len(own) for name, own in vanishing.items() if own}
 
 

@@ -31,14 +31,14 @@ _CONVERTED_TYPES: Final = {pa.int64(): "integer", pa.float64(): "number", pa.dat
 
 def changes_ids(texts: Any, values: Any) -> bool:
     """Whether an exclusion by one of a column's texts would match other rows among the values converted from them."""
-    values = plain(values)
-    spellings = pc.unique(pc.replace_substring_regex(pc.utf8_lower(pc.unique(texts)), r"^(-?[0-9]+)\.0+$", r"\1"))
+    pairs = pa.table({"text": texts, "value": plain(values)}).group_by(["text", "value"]).aggregate([])
+    texts, values = (cells.combine_chunks() for cells in pairs.select(["text", "value"]).columns)
+    spellings = pc.unique(pc.replace_substring_regex(pc.utf8_lower(texts), r"^(-?[0-9]+)\.0+$", r"\1"))
     if len(spellings) > len(pc.unique(values)) and not pa.types.is_boolean(values.type):
         return True
     differs = pc.not_equal(texts, as_text(values))
-    pairs = pa.table({"text": texts, "value": values}).filter(differs).group_by(["text", "value"]).aggregate([])
-    converted = cell_texts(pairs["value"].combine_chunks())
-    return any(id_key(old) != id_key(new or "") for old, new in zip(pairs["text"].to_pylist(), converted, strict=True))
+    changed = zip(texts.filter(differs).to_pylist(), cell_texts(values.filter(differs)), strict=True)
+    return any(id_key(old) != id_key(new or "") for old, new in changed)
 
 
 def reads_as(texts: Any, standard: Any) -> bool:

@@ -1,6 +1,6 @@
 """Table sources and file format detection."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
@@ -43,6 +43,8 @@ class TableSource:
     """The findings about the file's location."""
     encoding: str = ""
     """That of text which is not UTF-8, by the vault's record or the member's setting."""
+    identity: Hashable = None
+    """Equal only for sources with the same content. Without it, nothing about the table is cached."""
 
 
 def file_source(path: Path) -> TableSource:
@@ -53,7 +55,7 @@ def file_source(path: Path) -> TableSource:
             return _folder_source(path)
         with path.open("rb") as file:
             first = file.read(32)
-        size = path.stat().st_size
+        status = path.stat()
     except OSError as error:
         raise TableError(
             Message.of("cannot read {file}: {reason}", file=error.filename or path, reason=error.strerror)
@@ -84,7 +86,8 @@ def file_source(path: Path) -> TableSource:
             )
         )
     notes = versioned_part_notes(path.resolve()) if kind == "parquet" else ()
-    return TableSource(path.name, kind, size, lambda: path.open("rb"), notes=notes)
+    identity = path.absolute(), status.st_ino, status.st_mtime_ns
+    return TableSource(path.name, kind, status.st_size, lambda: path.open("rb"), notes=notes, identity=identity)
 
 
 def kind_by_magic(first: bytes) -> str | None:

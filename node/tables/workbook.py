@@ -4,6 +4,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import cache, partial
 from itertools import takewhile
 
@@ -13,6 +14,7 @@ from openpyxl.utils.datetime import MAC_EPOCH
 
 from node.base.file_limits import CELLS, TEXT, require_row_size
 from node.base.messages import Message
+from node.tables.cache import cached
 from node.tables.errors import TableError, reporting_limits
 from node.tables.layout import SAMPLE_ROWS, Layout, find_layout
 from node.tables.normalization import BLANKS
@@ -23,22 +25,25 @@ from node.tables.xlsx.archive import MALFORMED, Archive
 from node.tables.xlsx.areas import Area
 from node.tables.xlsx.book import Book, Row, Sheet, read_book
 from node.tables.xlsx.captions import totals_without_patients
-from node.tables.xlsx.marks import Marks, find_marks, with_merged
+from node.tables.xlsx.marks import Marks, with_merged
+from node.tables.xlsx.scan import ScannedSheet, scan_sheet
 from node.tables.xlsx.selection import Selection, hidden_notes, select_cells, without_rows
 
 
 def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
     """Open a sheet of a workbook. Raises `TableError`."""
-    opened = partial(_opened, source, {}, is_legacy=read_as.has_legacy_layout)
+    choice = read_as.sheet, read_as.has_legacy_layout
+    measured: dict[str, tuple[int, int]] = cached(source, ("parts", choice), dict)
+    opened = partial(_opened, source, measured, is_legacy=read_as.has_legacy_layout)
     with opened() as archive:
-        book = read_book(archive, is_legacy=read_as.has_legacy_layout)
-        sheet = _find_sheet(source, archive, book, read_as.sheet)
-        marks = find_marks(archive.elements(sheet.part))
+        scanned = cached(source, ("sheet", choice), lambda: _scan(source, archive, read_as))
+        book, sheet, marks = scanned.book, scanned.sheet, scanned.marks
         if marks.captions and not read_as.has_legacy_layout:
-            marks.totals = totals_without_patients(marks, book.rows(archive, sheet), is_cellwise=read_as.is_cellwise)
+            totals = totals_without_patients(marks, scanned.rows(archive), is_cellwise=read_as.is_cellwise)
+            marks = replace(marks, totals=totals)
         selection = select_cells(archive, sheet, marks, read_as)
         _require_readable(source, book, selection.first_cell(marks.without_result), read_as)
-        sample = _sample(source, selection.rows(book.rows(archive, sheet)), selection.merged)
+        sample = _sample(source, selection.rows(scanned.rows(archive)), selection.merged)
     width = max((column + 1 for _, cells in sample for column in cells), default=0)
     records = [[""] * width] * SAMPLE_ROWS
     for number, cells in sample:
@@ -53,7 +58,7 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
 
     def rows() -> Iterator[Row]:
         with opened() as archive:
-            filled = _filled(selection.rows(book.rows(archive, sheet)), width)
+            filled = _filled(selection.rows(scanned.rows(archive)), width)
             complete = with_merged(filled, [each for each in selection.merged if each.column < width])
             for number, cells in without_rows(_limited(complete, source.size_bytes, width, size), sorted(skipped)):
                 if number > layout.first_row_index:
@@ -80,6 +85,11 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
         summary_rows=_summary_rows(selection, marks, layout, skipped),
         lines=partial(_sheet_rows, selection, layout, skipped),
     )
+
+
+def _scan(source: TableSource, archive: Archive, read_as: ReadAs) -> ScannedSheet:
+    book = read_book(archive, is_legacy=read_as.has_legacy_layout)
+    return scan_sheet(archive, book, _find_sheet(source, archive, book, read_as.sheet))
 
 
 def _sheet_rows(selection: Selection, layout: Layout, skipped: set[int], numbers: Numbers) -> Numbers:
@@ -196,11 +206,10 @@ def _find_sheet(source: TableSource, archive: Archive, book: Book, name: str | N
     if name is not None:
         return book.sheets[names.index(name)]
     visible = [sheet for sheet in book.sheets if sheet.is_visible] or book.sheets
-    by_part = {sheet.part: sheet for sheet in visible}
 
     @cache
     def has_columns(part: str) -> bool:
-        return sum(len(cells) > 1 for _, cells in _sample(source, book.rows(archive, by_part[part]), ())) > 1
+        return sum(len(cells) > 1 for _, cells in _sample(source, book.rows(archive.elements(part)), ())) > 1
 
     # The first sheet may be a description of the others.
     return next((sheet for sheet in visible if len(visible) == 1 or has_columns(sheet.part)), visible[0])

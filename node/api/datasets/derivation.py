@@ -22,7 +22,7 @@ from node.base.messages import Message
 from node.core.permits.lineage import Ancestor, Derivation, Step
 from node.edge.rpc import Outcome
 from node.edge.vault import Content, DuplicateVersion, SourceRefused, Vault, Version
-from node.tables import open_rows
+from node.tables.parquet import schema_and_rows
 
 
 @contextmanager
@@ -120,7 +120,8 @@ def _first_publishes_linkage(vault: Vault, name: str, ancestors: Sequence[Ancest
 
 def stored_rows(vault: Vault, version: Version) -> int:
     """Fewer than were derived, if persons were excluded from an earlier version of the result. Blocks."""
-    return open_rows(stored_source(vault, version, version.name, vault.open)).count
+    _, count = schema_and_rows(stored_source(vault, version, version.name, vault.open))
+    return count
 
 
 def _schema_of(session: Session, derivation: Derivation, content: Content, nullable: Sequence[str]) -> DerivedSchema:

@@ -27,6 +27,7 @@ from node.base.table_formats import TABLE_KINDS
 from node.core.permits.lineage import Step
 from node.edge.vault import Vault, Version
 from node.tables import TableSource, parse_read_as
+from node.tables.cache import caching_reads
 from node.tables.joins import Choice, Side, join, read_side
 
 
@@ -70,7 +71,10 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
     with deriving(session, vault, sources, name) as versions:
         if versions[0] == versions[1]:
             raise InvalidArgument("name two different data sets")
-        sides = [await _read(session, vault, *pair, options.read_as) for pair in zip(versions, keys, strict=True)]
+        sides = []
+        for version, key in zip(versions, keys, strict=True):
+            with caching_reads(keeps_all_rows=True):
+                sides.append(await _read(session, vault, version, key, options.read_as))
         _require_same_linkage(sides[0], sides[1])
         is_left = options.how == "left"
         joined = await run_in_thread(lambda: join(sides[0], sides[1], choice, is_left=is_left))
@@ -117,7 +121,7 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
 
 def _require_same_linkage(first: Side, second: Side) -> None:
     """With last month's keys, a left join would leave everybody unmatched."""
-    if first.key == second.key == KEY_COLUMN and set(filter(None, first.ids)).isdisjoint(second.ids):
+    if first.key == second.key == KEY_COLUMN and not first.shares_an_id(second):
         raise InvalidArgument(
             Message.of(
                 "{first} and {second} have no {column} in common, so their latest versions come from "

@@ -28,6 +28,7 @@ from node.base.read_hints import ENCODING, FALLBACK_ENCODING, names_encoding, wi
 from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
 from node.tables import parse_read_as
+from node.tables.cache import caching_reads
 from node.tables.ids import clean_ids, read_ids
 
 
@@ -50,7 +51,7 @@ async def exclude(
     for each in (name, *further):
         _require_not_only_in_descendants(session, vault, each)
     named = list(dict.fromkeys(latest_version(vault, each).name for each in (name, *further)))
-    with ExitStack() as locks:
+    with ExitStack() as locks, caching_reads(keeps_all_rows=True):
 
         @cache
         def lock(data_set: str) -> None:

@@ -64,10 +64,14 @@ async def draft_study(
         purpose = _shared_purpose(data_sets)
         draft = await run_in_thread(lambda: _from_catalog(data_sets, request))
     else:
+        # Imported lazily: loads pyarrow.
+        from node.tables.cache import caching_reads
+
         request = replace(request, read_as=await with_encoding(session, request.table, request.read_as))
         async with find_data(session, request.table, shows_rows=False) as path:
-            await run_in_thread(lambda: check_draft_header(session, request.table, path, request.read_as))
-            draft = await run_in_thread(lambda: _from_table(path, request))
+            with caching_reads():
+                await run_in_thread(lambda: check_draft_header(session, request.table, path, request.read_as))
+                draft = await run_in_thread(lambda: _from_table(path, request))
         subject = table_stem(path.name)
         purpose = _valid_purpose(await run_in_thread(lambda: registered_purpose(session, request.table)))
     require_accepted(draft.notes)

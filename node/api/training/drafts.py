@@ -13,6 +13,7 @@ from node.app.authoring.drafts.job import JobDraft, draft_from_rows, draft_from_
 from node.app.authoring.drafts.series import SeriesOptions
 from node.learning.spec.families import DRAFTABLE, LINEAR, TABULAR
 from node.tables import file_source
+from node.tables.cache import caching_reads
 
 
 async def draft_job(
@@ -37,19 +38,20 @@ async def draft_job(
     else:
         hints = await with_encoding(session, table, hints)
         async with file_or_data_set(session, table, shows_rows=False) as path:
-            await run_in_thread(lambda: check_draft_header(session, table, path, hints))
-            size = await run_in_thread(lambda: file_source(path).size_bytes)
-            drafted = await run_in_thread(
-                lambda: draft_from_rows(
-                    path,
-                    label,
-                    event=event,
-                    family=family,
-                    series=series,
-                    read_as=hints,
-                    progress=lambda done: progress(done, size),
+            with caching_reads():
+                await run_in_thread(lambda: check_draft_header(session, table, path, hints))
+                size = await run_in_thread(lambda: file_source(path).size_bytes)
+                drafted = await run_in_thread(
+                    lambda: draft_from_rows(
+                        path,
+                        label,
+                        event=event,
+                        family=family,
+                        series=series,
+                        read_as=hints,
+                        progress=lambda done: progress(done, size),
+                    )
                 )
-            )
         progress(size, size)
         source = path.name
     return source, replace(drafted, is_linear=model == LINEAR)

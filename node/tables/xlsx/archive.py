@@ -66,11 +66,11 @@ class Archive:
             yield from parser.feed(piece)
         yield from parser.feed(b"")
 
-    def admit(self, part: str, own_limit: Expansion = UNPACKED) -> None:
-        """Measure the part before it is parsed, which is a hundred times slower."""
+    def admit(self, part: str, own_limit: Expansion = UNPACKED) -> tuple[int, int]:
+        """Measure the part before it is parsed, which is a hundred times slower. Returns (bytes, tags)."""
         part = self._stored_name(part)
         if part in self._measured:
-            return
+            return self._measured[part]
         other_bytes, other_tags = map(sum, zip((0, 0), *self._measured.values(), strict=True))
 
         def require(size_bytes: int, tags: int) -> None:
@@ -84,6 +84,7 @@ class Archive:
             size_bytes, tags = size_bytes + len(piece), tags + piece.count(b"<")
             require(size_bytes, tags)
         self._measured[part] = size_bytes, tags
+        return size_bytes, tags
 
     def _stored_name(self, part: str) -> str:
         return part if part in self._names else self._equivalents.get(_normalized(part), part)

@@ -6,8 +6,9 @@ Everything raises `OversizedError`, and one of `archive.MALFORMED`.
 import datetime
 import posixpath
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final
@@ -30,7 +31,7 @@ from openpyxl.xml.constants import (
 from node.base.file_limits import SHARED_TEXT, SHEET_COLUMNS_MAX, SHEET_ROWS_MAX, SHEETS_MAX, OversizedError
 from node.tables.excel import DIGITS_MAX, unescape_legacy_text, unescape_text
 from node.tables.raw import StoredFloat
-from node.tables.xlsx.archive import Archive, require_cell_size
+from node.tables.xlsx.archive import Archive, Element, require_cell_size
 
 _FORMAT_CHARACTERS_MAX: Final = 255
 """Excel's limit for a number format."""
@@ -98,10 +99,10 @@ class Book:
     """Whether the program that wrote it asks Excel to calculate its formulas when it is opened."""
     unescape: Callable[[str], str]
 
-    def rows(self, archive: Archive, sheet: Sheet) -> Iterator[Row]:
-        """The rows that the sheet stores, in ascending order. The cells are as they would be in a CSV file."""
+    def rows(self, elements: Iterable[Element]) -> Iterator[Row]:
+        """The rows that a sheet stores, in ascending order. The cells are as they would be in a CSV file."""
         # Some programs store each cell of a row in a row element of its own.
-        for number, pieces in groupby(self._row_elements(archive, sheet), itemgetter(0)):
+        for number, pieces in groupby(self._row_elements(elements), itemgetter(0)):
             cells: dict[int, str] = {}
             for _, piece in pieces:
                 if cells and not cells.keys().isdisjoint(piece):
@@ -109,10 +110,10 @@ class Book:
                 cells |= piece
             yield number, cells
 
-    def _row_elements(self, archive: Archive, sheet: Sheet) -> Iterator[Row]:
+    def _row_elements(self, elements: Iterable[Element]) -> Iterator[Row]:
         cells: dict[int, str] = {}
         number, column, value, inline = 0, 0, "", _RichText("is")
-        for parent, name, attributes, text in archive.elements(sheet.part):
+        for parent, name, attributes, text in elements:
             if name == "v":
                 value = text
             elif name == "c":
@@ -294,12 +295,18 @@ def row_number(reference: str | None, previous: int) -> int:
 
 def column_number(reference: str | None, previous: int) -> int:
     """The column of a cell with this `r` attribute, from 1."""
-    letters = reference.rstrip("0123456789") if reference else ""
+    if reference and (letters := reference.rstrip("0123456789")):
+        return _column_of(letters)
+    require_in_sheet(column=previous + 1)
+    return previous + 1
+
+
+@lru_cache(maxsize=SHEET_COLUMNS_MAX)
+def _column_of(letters: str) -> int:
     if len(letters) > len("XFD") and letters.isalpha():
         require_in_sheet(column=SHEET_COLUMNS_MAX + 1)
-    number = column_index_from_string(letters) if letters else previous + 1
-    if number > SHEET_COLUMNS_MAX:
-        require_in_sheet(column=number)
+    number = column_index_from_string(letters)
+    require_in_sheet(column=number)
     return number
 
 

@@ -87,10 +87,12 @@ class Marks:
                 self.captions[number] = row.text_column
 
 
-def find_marks(elements: Iterator[Element]) -> Marks:
-    """Scan a sheet. Raises `OversizedError`, and one of `archive.MALFORMED`."""
-    marks = Marks()
-    _scan_rows(elements, marks)
+def marking(elements: Iterator[Element], marks: Marks) -> Iterator[Element]:
+    """Yield the elements of a sheet's rows. Once they are exhausted, `marks` has those of the whole sheet.
+
+    Raises `OversizedError`, and one of `archive.MALFORMED`.
+    """
+    yield from _marking_rows(elements, marks)
     for parent, name, attributes, _ in elements:
         if (parent, name) == ("mergeCells", "mergeCell"):
             area = parse_area(attributes.get("ref", ""))
@@ -101,7 +103,6 @@ def find_marks(elements: Iterator[Element]) -> Marks:
             marks.table_links.append(link_of(attributes))
             if len(marks.table_links) > SHEET_TABLES_MAX:
                 raise OversizedError(SHEET_TABLES_MAX, "tables in a sheet", "copy the table to a workbook of its own")
-    return marks
 
 
 def require_few_merged(ranges: Sized) -> None:
@@ -110,13 +111,13 @@ def require_few_merged(ranges: Sized) -> None:
         raise OversizedError(MERGED_RANGES_MAX, "merged ranges", "save the sheet as CSV")
 
 
-def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
-    """Consume the elements up to the end of the rows."""
+def _marking_rows(elements: Iterator[Element], marks: Marks) -> Iterator[Element]:
     row = _Cells()
     formula: str | None = None
     number = column = characters = 0
     value = ""
-    for parent, name, attributes, text in elements:
+    for element in elements:
+        parent, name, attributes, text = element
         if name == "v" or name == "t":
             value = text or value
             characters += len(text)
@@ -124,7 +125,8 @@ def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
             column = column_number(attributes.get("r"), column)
             if value or formula is not None:
                 row.columns.append(column - 1)
-                require_in_sheet(column=len(row.columns))
+                if len(row.columns) > SHEET_COLUMNS_MAX:
+                    require_in_sheet(column=len(row.columns))
             if formula is not None:
                 # An empty text as a result has the type "str".
                 is_text = attributes.get("t") in ("str", "inlineStr")
@@ -148,6 +150,7 @@ def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
             row, column = _Cells(), 0
         elif name == "sheetData":
             return
+        yield element
 
 
 def with_merged(rows: Iterable[Row], merged: Sequence[Area]) -> Iterator[Row]:

@@ -1,4 +1,4 @@
-"""Left joins against pandas."""
+"""Joins against pandas."""
 
 import numpy as np
 import pandas as pd
@@ -13,9 +13,10 @@ def side(frame, path):
     return read_side(file_source(path), path.stem, "id", ReadAs())
 
 
+@pytest.mark.parametrize("how", ["left", "inner"])
 @pytest.mark.parametrize("are_visits_left", [False, True])
 @pytest.mark.parametrize("choice", [None, Choice("day", is_last=True)])
-def test_left_join_equals_pandas(tmp_path, are_visits_left, choice):
+def test_join_equals_pandas(tmp_path, how, are_visits_left, choice):
     random = np.random.RandomState(0)
     persons = pd.DataFrame({"id": [f"P{at}" for at in random.permutation(90)[:60]], "age": random.randint(20, 90, 60)})
     visits = pd.DataFrame({"id": [f"P{at}" for at in random.randint(90, size=120)], "day": random.permutation(120)})
@@ -23,9 +24,9 @@ def test_left_join_equals_pandas(tmp_path, are_visits_left, choice):
     sides = [side(persons, tmp_path / "persons.csv"), side(visits, tmp_path / "visits.csv")]
     if choice:
         visits = visits.loc[sorted(visits.groupby("id")["day"].idxmax())]
-    expected = pd.merge(*[persons, visits][::order], on="id", how="left")
+    expected = pd.merge(*[persons, visits][::order], on="id", how=how)
 
-    table = join(*sides[::order], choice, is_left=True).table
+    table = join(*sides[::order], choice, is_left=how == "left").table
 
-    assert expected.isna().any(axis=None)
+    assert expected.isna().any(axis=None) == (how == "left")
     pd.testing.assert_frame_equal(table.to_pandas(), expected, check_dtype=False)

@@ -19,7 +19,9 @@ def stored_source(vault: Vault, version: Version, title: str, open_: Callable[[V
     from node.tables import TableSource
 
     encoding = encoding_of(vault, version)
-    return TableSource(title, version.kind, version.plain_bytes, lambda: open_(version), encoding=encoding)
+    return TableSource(
+        title, version.kind, version.plain_bytes, lambda: open_(version), encoding=encoding, identity=version.root
+    )
 
 
 def copy_version(vault: Vault, version: Version, out: BinaryIO, *, as_utf_8: bool) -> None:
