@@ -8,7 +8,7 @@ from pathlib import Path
 
 from node.app.practice.plan import read_scenario
 from node.base.sandbox.sandbox import why_not
-from tests.bench import compute, consortium, fedavg, large_model, narrow_accuracy
+from tests.bench import compute, consortium, fedavg, large_model, narrow_accuracy, table_commands
 from tests.bench.averaging import (
     AVERAGING_METRICS,
     PEAK_KINDS,
@@ -51,8 +51,7 @@ from tests.bench.sources import measure_sources
 from tests.bench.startup import COMMANDS, measure_startup
 from tests.bench.state import measure_state
 from tests.bench.syncs import measure_syncs
-from tests.bench.table_commands import TABLE_COMMANDS, measure_commands, measure_job_check
-from tests.bench.tables import LARGE_MB, SMALL_MB, measure_tables
+from tests.bench.tables import LARGE_MB, measure_tables
 from tests.bench.traffic import measure_traffic
 from tests.bench.training import measure_round_and_epoch, measure_training, mlp_scenario
 from tests.bench.trees import measure_job, measure_speed, measure_tree_memory
@@ -373,8 +372,16 @@ PARTS: Mapping[str, Benchmark] = {
         needs_sandbox=True,
         seconds_max=None,
     ),
-    "tables": Benchmark(("table_speed_over_pyarrow", "table_mb"), lambda place: measure_tables(place.root, SMALL_MB)),
-    "tables-commands": Benchmark(tuple(TABLE_COMMANDS), lambda place: measure_commands(place.root)),
+    "tables-vault": Benchmark(
+        table_commands.VAULT_METRICS,
+        lambda place: table_commands.measure_vault_commands(place.root, place.count, place.seed),
+        table_commands.VAULT_ROWS,
+    ),
+    "tables-workbook": Benchmark(
+        table_commands.WORKBOOK_METRICS,
+        lambda place: asyncio.to_thread(table_commands.measure_workbook_commands, place.root, place.count, place.seed),
+        table_commands.WORKBOOK_ROWS,
+    ),
     "gigabyte": Benchmark(
         ("table_speed_over_pyarrow", "table_mb"),
         lambda place: measure_tables(place.root, LARGE_MB),
@@ -386,7 +393,9 @@ PARTS: Mapping[str, Benchmark] = {
         on_request=True,
         needs_postgresql=True,
     ),
-    "jobcheck": Benchmark(("job_check_mb",), lambda place: measure_job_check(place.root), on_request=True),
+    "jobcheck": Benchmark(
+        ("job_check_mb",), lambda place: table_commands.measure_job_check(place.root), on_request=True
+    ),
     "script-memory": Benchmark(
         SCRIPT_MEMORY_METRICS,
         lambda place: asyncio.to_thread(measure_script_memory, place.root, place.count),

@@ -1,7 +1,7 @@
-"""Parts `tables-commands` and `jobcheck`: the CPU time and peak memory of commands that load a large CSV file.
+"""The CPU time of commands on large tables, over that of the same work in pandas, and the memory of `job check`.
 
-Each command is a new process, and its CPU time includes its imports. `job check` trains one round of the unedited
-draft; later rounds read nothing and need no more memory. The baseline is the CPU time of `pyarrow.csv.read_csv` alone.
+Commands and baselines are new processes, so both pay for their imports. The daemons only register each new version, and
+are not counted.
 """
 
 import asyncio
@@ -9,81 +9,127 @@ import os
 import subprocess
 import sys
 from pathlib import Path
-from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
+from openpyxl import Workbook
 from pyarrow import csv
 
+from node.app.practice.processes import ProcessCluster
 from tests.bench.metrics import BYTES_PER_MB, Metric, ratio
 from tests.bench.progress import progress
+from tests.bench.whole_tables import LABEL, Cost, run_lepton, run_python, write_patients
+from tests.tools import reference_packages
 
-TABLE_COMMANDS = {
-    "job_new_over_pyarrow": ("job", "new", "rows.csv", "--label", "label", "--out", "job.toml"),
-    "study_new_over_pyarrow": ("study", "new", "rows.csv", "--out", "study.toml"),
-    "job_check_over_pyarrow": ("job", "check", "job.toml", "--data", "rows.csv", "--rounds", "1"),
+VAULT_ROWS = 1_000_000
+VAULT_METRICS = ("exclude_over_pandas", "join_over_pandas")
+WORKBOOK_ROWS = 20_000
+WORKBOOK_METRICS = ("workbook_job_new_over_pandas", "workbook_convert_over_pandas")
+_ORGS = ("a", "b")
+_EXCLUDED_IDS = 100
+_PANDAS = {
+    "exclude_over_pandas": """
+table = pd.read_csv("patients.csv")
+table[~table.patient_id.isin(open("ids.txt").read().split())].to_csv("pandas.csv", index=False)
+""",
+    "join_over_pandas": """
+pd.read_csv("patients.csv").merge(pd.read_csv("visits.csv"), on="patient_id").to_parquet("pandas.parquet")
+""",
+    "workbook_job_new_over_pandas": 'pd.read_excel("patients.xlsx").describe(include="all")',
+    "workbook_convert_over_pandas": 'pd.read_excel("patients.xlsx").to_parquet("pandas.parquet")',
 }
-_READ = "from pyarrow import csv; from time import process_time as t; s = t(); csv.read_csv('rows.csv'); print(t() - s)"
-_TURNS = 2
 _BLOCK_ROWS = 100_000
 _CATEGORIES = (9, 16, 7, 15, 6, 5, 2, 42)
 """The number of categories in each text column, as in the Adult census table."""
 
 
-class _Usage(NamedTuple):
-    cpu_s: float
-    peak_mb: float
+async def measure_vault_commands(root: Path, rows: int, seed: int) -> list[Metric]:
+    """`data exclude` of a hundred patients, and `data join` of the patients with one visit each."""
+    cluster = ProcessCluster(root, _ORGS)
+    try:
+        await asyncio.to_thread(_write_vault_tables, root, rows, seed)
+        await asyncio.to_thread(cluster.found, "bench")
+        await cluster.start()
+        return await asyncio.to_thread(_vault_commands, root)
+    finally:
+        await asyncio.to_thread(cluster.stop)
 
 
-async def measure_commands(root: Path) -> list[Metric]:
-    """Each of `TABLE_COMMANDS` on a million rows and 30 columns. The least CPU time of two turns counts."""
-    await asyncio.to_thread(_write_rows, root / "rows.csv", 1_000_000, measurements=14, counts=6, has_ids=True)
-    turns, reads_s = [], []
-    for _ in range(_TURNS):
-        reads_s.append(float(await asyncio.to_thread(subprocess.check_output, [sys.executable, "-c", _READ], cwd=root)))
-        turns.append({name: await asyncio.to_thread(_run, root, name) for name in TABLE_COMMANDS})
-    best = {name: min(turn[name] for turn in turns) for name in TABLE_COMMANDS}
+def measure_workbook_commands(root: Path, rows: int, seed: int) -> list[Metric]:
+    """`job new` and `data convert` on a workbook."""
+    table = csv.read_csv(write_patients(root / "patients.csv", rows, seed))
+    book = Workbook(write_only=True)
+    sheet = book.create_sheet()
+    sheet.append(table.column_names)
+    for row in table.to_pylist():
+        sheet.append(list(row.values()))
+    book.save(root / "patients.xlsx")
+    draft = ("job", "new", "patients.xlsx", "--label", LABEL, "--out", "job.toml")
+    convert = ("data", "convert", "patients.xlsx", "--out", "lepton.parquet")
     return [
-        ratio(name, usage.cpu_s, min(reads_s), {**usage._asdict(), "pyarrow_cpu_s": min(reads_s)})
-        for name, usage in best.items()
+        _over_pandas(root, "workbook_job_new_over_pandas", run_lepton(root, *draft)),
+        _over_pandas(root, "workbook_convert_over_pandas", run_lepton(root, *convert)),
     ]
 
 
 async def measure_job_check(root: Path) -> list[Metric]:
-    """`job_check_mb`: the peak resident memory on two million rows and 15 columns."""
-    await asyncio.to_thread(_write_rows, root / "rows.csv", 2_000_000, measurements=6, decimals=1)
-    new = await asyncio.to_thread(_run, root, "job_new_over_pyarrow")
-    check = await asyncio.to_thread(_run, root, "job_check_over_pyarrow")
-    raw = {"file_mb": (root / "rows.csv").stat().st_size / BYTES_PER_MB, "job_new_mb": new.peak_mb}
-    return [Metric("job_check_mb", check.peak_mb, raw)]
+    """`job_check_mb`: the peak resident memory of one round on two million rows and 15 columns."""
+    await asyncio.to_thread(_write_rows, root / "rows.csv", 2_000_000)
+    new_mb = await asyncio.to_thread(_peak_mb, root, "job", "new", "rows.csv", "--label", "label", "--out", "job.toml")
+    check_mb = await asyncio.to_thread(
+        _peak_mb, root, "job", "check", "job.toml", "--data", "rows.csv", "--rounds", "1"
+    )
+    raw = {"file_mb": (root / "rows.csv").stat().st_size / BYTES_PER_MB, "job_new_mb": new_mb}
+    return [Metric("job_check_mb", check_mb, raw)]
 
 
-def _write_rows(
-    path: Path, rows: int, *, measurements: int, decimals: int = 2, counts: int = 0, has_ids: bool = False
-) -> None:
-    """Write numeric columns, eight categorical ones and a 0/1 label."""
+def _write_vault_tables(root: Path, rows: int, seed: int) -> None:
+    patients = csv.read_csv(write_patients(root / "patients.csv", rows, seed))
+    visits = patients.select(["patient_id", "admitted", "lab_0", "note"])
+    visits = visits.rename_columns(["patient_id", "visited", "visit_lab", "visit_note"])
+    csv.write_csv(visits.take(np.random.default_rng(seed).permutation(rows)), root / "visits.csv")
+    (root / "ids.txt").write_text("\n".join(patients["patient_id"][:_EXCLUDED_IDS].to_pylist()))
+
+
+def _vault_commands(root: Path) -> list[Metric]:
+    def data(*words: str) -> Cost:
+        return run_lepton(root, "data", *words, "--yes", member=_ORGS[0])
+
+    for name in ("patients", "visits"):
+        data("add", f"{name}.csv", "--name", name, "--label", name, "--purpose", "research")
+    # After the join, the exclusion would also rebuild that.
+    excluded = data("exclude", "patients", "--column", "patient_id", "--ids", "ids.txt")
+    exclusion = _over_pandas(root, "exclude_over_pandas", excluded)
+    joined = data("join", "patients", "visits", "--on", "patient_id", "--name", "cohort")
+    return [exclusion, _over_pandas(root, "join_over_pandas", joined)]
+
+
+def _over_pandas(root: Path, name: str, own: Cost) -> Metric:
+    progress("the same in pandas")
+    packages = {"PYTHONPATH": str(reference_packages.installed("tables"))}
+    baseline = run_python(root, "-c", f"import pandas as pd\n{_PANDAS[name]}", environment=packages)
+    return ratio(name, own.cpu_s, baseline.cpu_s, {"lepton_cpu_s": own.cpu_s, "pandas_cpu_s": baseline.cpu_s})
+
+
+def _write_rows(path: Path, rows: int) -> None:
+    """Write six numeric columns, eight categorical ones and a 0/1 label."""
     rng = np.random.default_rng(0)
     with path.open("wb") as file:
         for start in range(0, rows, _BLOCK_ROWS):
-            numbers = rng.normal(50, 12, (measurements, _BLOCK_ROWS)).round(decimals)
-            columns = {"patient_id": start + np.arange(_BLOCK_ROWS)} if has_ids else {}
-            columns |= {f"number_{index}": values for index, values in enumerate(numbers)}
-            columns |= {f"count_{index}": rng.poisson(3 * (index + 1) ** 2, _BLOCK_ROWS) for index in range(counts)}
+            numbers = rng.normal(50, 12, (6, _BLOCK_ROWS)).round(1)
+            columns = {f"number_{index}": values for index, values in enumerate(numbers)}
             for index, size in enumerate(_CATEGORIES):
                 columns[f"text_{index}"] = rng.choice([f"kind-{code:02}" for code in range(size)], _BLOCK_ROWS)
             columns["label"] = (numbers[0] + rng.normal(0, 12, _BLOCK_ROWS) > 60).astype(int)
             csv.write_csv(pa.table(columns), file, csv.WriteOptions(include_header=not start, quoting_style="none"))
 
 
-def _run(root: Path, name: str) -> _Usage:
-    progress(f"lepton {' '.join(TABLE_COMMANDS[name][:2])}")
-    if "--out" in TABLE_COMMANDS[name]:
-        (root / TABLE_COMMANDS[name][-1]).unlink(missing_ok=True)
-    command = [sys.executable, "-m", "node.cli", "--dir", "member", *TABLE_COMMANDS[name]]
+def _peak_mb(root: Path, *words: str) -> float:
+    progress(f"lepton {' '.join(words[:2])}")
+    command = [sys.executable, "-m", "node.cli", "--dir", "member", *words]
     with subprocess.Popen(command, cwd=root, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         _, status, usage = os.wait4(process.pid, 0)
     if status:
-        raise ValueError(f"lepton {' '.join(TABLE_COMMANDS[name])} failed")
+        raise ValueError(f"lepton {' '.join(words)} failed")
     # Linux reports kilobytes, macOS bytes.
-    peak_mb = usage.ru_maxrss / (BYTES_PER_MB if sys.platform == "darwin" else 1_024)
-    return _Usage(usage.ru_utime + usage.ru_stime, peak_mb)
+    return usage.ru_maxrss / (BYTES_PER_MB if sys.platform == "darwin" else 1_024)

@@ -1,4 +1,4 @@
-"""Parts `tables` and `gigabyte`: reading a CSV file, compared with pyarrow's own reader.
+"""Part `gigabyte`: reading a CSV file, compared with pyarrow's own reader.
 
 Ours reads all rows twice: once to find out how numbers, days and gaps are written, and once to give them out.
 """
@@ -18,7 +18,6 @@ from tests.tools import ROOT
 READERS = ("lepton", "pyarrow")
 TRIES = 3
 """In turns; the fastest of each counts, for others may use the machine."""
-SMALL_MB = 128
 LARGE_MB = 1_024
 _ROWS = 100_000
 """Written again and again."""

@@ -16,6 +16,7 @@ REQUIREMENTS = {
     "statistics": ("statsmodels>=0.14", "lifelines>=0.30"),
     "trees": (f"{_XGBOOST}>=3.1", "shap>=0.50", "pandas>=2.2"),
     "history": ("pandas>=2.2",),
+    "tables": ("pandas>=2.2",),
     # Its 8-bit quantization converts an array to a scalar, which later versions of NumPy refuse.
     "hivemind": ("hivemind==1.1.12", "numpy<2.4"),
     "linkage": ("openmined-psi==2.0.6",),
