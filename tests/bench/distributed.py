@@ -1,12 +1,11 @@
-"""Parts `training-ddp` and `training-dask`: a round on two ranks, and a round on a Dask cluster.
+"""Part `training-ddp`: a round on two ranks.
 
-Both train an MLP of 270,000 parameters for one epoch of 16,384 random rows, in batches of 256 with SGD and one thread
-per rank. A round is timed from the daemon's request to the reply. The two sides alternate at the same priority, and
-each metric is the ratio of their median wall times, without the first round.
+Both sides train an MLP of 270,000 parameters for one epoch of 16,384 random rows, in batches of 256 with SGD and one
+thread per rank. A round is timed from the daemon's request to the reply. The two sides alternate at the same priority,
+and the metric is the ratio of their median wall times, without the first round.
 
 `ddp_over_torchrun`: `workers = 2`, over a plain `DistributedDataParallel` loop under `torchrun`, which keeps its model
-between epochs and slices tensors in memory. `dask_round_over_local`: `engine = "dask"` on a scheduler with two workers
-on loopback, over the local engine.
+between epochs and slices tensors in memory.
 """
 
 import asyncio
@@ -17,19 +16,16 @@ import statistics
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import numpy as np
 
 from node.app.folder.program_files import job_logs
-from node.app.folder.settings import Folder, Settings
-from node.app.tasks.allowlist import learner_of
-from node.app.tasks.engines import cluster_of
+from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId
 from node.learning.worker.learner import ProcessLearner
 from tests.bench.metrics import Metric, ratio
-from tests.tools.dask_cluster import dask_cluster
 
 ROUNDS = 7
 ROWS, COLUMNS, HIDDEN, BATCH_ROWS, LEARNING_RATE = 16_384, 16, 512, 256, 0.01
@@ -43,20 +39,6 @@ async def measure_ddp(root: Path) -> list[Metric]:
     learner = ProcessLearner(ORG, workers=2, output=lambda job, lines: logs.append(job.hex(), lines))
     async with _lepton(root, learner) as lepton, torchrun(root, Path(__file__)) as plain:
         return [await compare("ddp_over_torchrun", lepton_s=lepton, torchrun_s=plain)]
-
-
-async def measure_dask(root: Path) -> list[Metric]:
-    """`dask_round_over_local`."""
-    with dask_cluster(root) as (address, _):
-        fields = {"learning": {"engine": "dask", "threads": 1}, "compute": {"scheduler": address}}
-        settings = Settings.model_validate({"org": ORG, "listen": "127.0.0.1:1", **fields})
-        cluster = cluster_of(settings, root)
-        assert cluster is not None, "the settings name a scheduler"
-        async with AsyncExitStack() as stack:
-            stack.push_async_callback(cluster.close)
-            remote = await stack.enter_async_context(_lepton(root, learner_of(Folder(root), settings, b"", cluster)))
-            local = await stack.enter_async_context(_lepton(root, ProcessLearner(ORG)))
-            return [await compare("dask_round_over_local", dask_s=remote, local_s=local)]
 
 
 async def compare(name: str, **sides: Round) -> Metric:

@@ -22,7 +22,8 @@ from tests.bench.busy import measure_busy
 from tests.bench.catchup import measure_catch_up
 from tests.bench.consensus import measure_consensus
 from tests.bench.daemon import measure_daemon
-from tests.bench.distributed import measure_dask, measure_ddp
+from tests.bench.default_model import measure_mlp_check, measure_mlp_job
+from tests.bench.distributed import measure_ddp
 from tests.bench.fixed_costs import measure_testing, measure_tutorial
 from tests.bench.growth import COUNT, measure_growth
 from tests.bench.history import HISTORY_ROWS, measure_history
@@ -45,6 +46,7 @@ from tests.bench.script_memory import MODEL_MB, SCRIPT_MEMORY_METRICS, measure_s
 from tests.bench.script_ranks import measure_script_ddp
 from tests.bench.sharing import measure_sharing
 from tests.bench.simulation import measure_simulation
+from tests.bench.single_row import ROW_METRICS, measure_single_row
 from tests.bench.slow_member import ROUNDS as SLOW_MEMBER_ROUNDS
 from tests.bench.slow_member import measure_slow_member
 from tests.bench.sources import measure_sources
@@ -57,6 +59,7 @@ from tests.bench.training import measure_round_and_epoch, measure_training, mlp_
 from tests.bench.trees import measure_job, measure_speed, measure_tree_memory
 from tests.bench.wan import measure_big_model, measure_cut, measure_delays, measure_outbound
 from tests.bench.web import measure_web
+from tests.bench.whole_tables import PATIENTS
 from tests.tools.postgres import NOT_INSTALLED, programs
 from tests.tools.previous_release import RELEASE_0_4
 
@@ -216,7 +219,9 @@ PARTS: Mapping[str, Benchmark] = {
         on_request=True,
         needs_release=True,
     ),
-    "simulate": Benchmark(("simulate_over_loop",), lambda place: asyncio.to_thread(measure_simulation, place.root)),
+    "simulate": Benchmark(
+        ("simulate_over_loop",), lambda place: asyncio.to_thread(measure_simulation, place.root, place.seed)
+    ),
     "consensus": Benchmark(
         ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
         lambda place: measure_consensus(place.root),
@@ -255,7 +260,17 @@ PARTS: Mapping[str, Benchmark] = {
     ),
     "training-ddp": Benchmark(("ddp_over_torchrun",), lambda place: measure_ddp(place.root)),
     "training-script-ddp": Benchmark(("script_ddp_over_torchrun",), lambda place: measure_script_ddp(place.root)),
-    "training-dask": Benchmark(("dask_round_over_local",), lambda place: measure_dask(place.root)),
+    "mlp-job": Benchmark(
+        ("mlp_job_over_pytorch",), lambda place: measure_mlp_job(place.root, place.count, place.seed), PATIENTS
+    ),
+    "mlp-check": Benchmark(
+        ("mlp_check_over_pytorch",),
+        lambda place: asyncio.to_thread(measure_mlp_check, place.root, place.count, place.seed),
+        PATIENTS,
+    ),
+    "predict-row": Benchmark(
+        ROW_METRICS, lambda place: asyncio.to_thread(measure_single_row, place.root, place.seed), needs_release=True
+    ),
     "slow-member": Benchmark(
         ("timed_over_fixed",),
         lambda place: measure_slow_member(place.root, place.count),

@@ -76,11 +76,11 @@ print([site.validate() for site in sites])
 """
 
 
-def measure_simulation(root: Path, turns: int = TURNS) -> list[Metric]:
+def measure_simulation(root: Path, seed: int, turns: int = TURNS) -> list[Metric]:
     """The ratio of the median CPU times."""
     (root / "train.py").write_text(_COMMON + _SCRIPT)
     (root / "loop.py").write_text(_COMMON + _LOOP)
-    generator, files = np.random.default_rng(0), [f"site-{at:02}.npz" for at in range(SITES)]
+    generator, files = np.random.default_rng(seed), [f"site-{at:02}.npz" for at in range(SITES)]
     patterns = generator.normal(size=(10, 1, 28, 28))
     for file in files:
         labels = generator.integers(10, size=ROWS)

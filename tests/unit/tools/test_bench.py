@@ -131,7 +131,9 @@ def test_the_parts_give_the_figures_that_were_promised():
         "training-mlp": ("mlp_round_over_training",),
         "training-ddp": ("ddp_over_torchrun",),
         "training-script-ddp": ("script_ddp_over_torchrun",),
-        "training-dask": ("dask_round_over_local",),
+        "mlp-job": ("mlp_job_over_pytorch",),
+        "mlp-check": ("mlp_check_over_pytorch",),
+        "predict-row": ("mlp_row_over_0_8", "trees_row_over_0_8"),
         **{f"scenarios-{name}": (f"{name}_together_over_pooled",) for name in classifier_scenarios()},
         **{
             f"privacy-{name}": tuple(f"{name}_{metric}" for metric in privacy[name == "flights" :])
