@@ -22,13 +22,19 @@ ROW_METRICS = ("mlp_row_over_0_8", "trees_row_over_0_8")
 _ROWS = 20_000
 _TURNS = 21
 _SERVER = """
-import sys, time, lepton
-with lepton.connect("member") as member:
-    for line in sys.stdin:
-        since = time.process_time()
-        (answer,) = member.models.predict(line.strip(), "row.csv").answers
-        print(time.process_time() - since, answer, flush=True)
+import asyncio, sys, time
+from node.api import Member
+
+async def serve():
+    async with Member("member") as member:
+        for line in sys.stdin:
+            since = time.process_time()
+            (answer,) = (await member.models.predict(line.strip(), "row.csv")).answers
+            print(time.process_time() - since, answer, flush=True)
+
+asyncio.run(serve())
 """
+"""The blocking API of release 0.8.0 fails on Python 3.14."""
 
 
 def measure_single_row(root: Path, seed: int) -> list[Metric]:
