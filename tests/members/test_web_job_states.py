@@ -113,7 +113,7 @@ async def test_no_number_of_stops_loses_the_trees(tmp_path):
         halted, printed_halted = await page_of(browser, job, "halted"), await command(m1, "show", job)
 
         stop = "training", "stop", encode(training.Stop(bytes.fromhex(job)))
-        pending = await asyncio.gather(*(m1.up.backend.submit(*stop, None) for _ in range(2)))
+        await asyncio.gather(*(m1.up.backend.submit(*stop, None) for _ in range(2)))
         await cluster.restart("m3")
         await cluster.until(lambda: shown(m1, job)["is_stopping"], WAIT_S)
         await submit(browser, "jobs.stop", {"job": job})
@@ -126,7 +126,6 @@ async def test_no_number_of_stops_loses_the_trees(tmp_path):
     assert banner(halted)[0].startswith("No quorum")
     assert " ".join(banner(halted)) in printed_halted
     assert "Time remaining" not in paused + halted + stopping
-    assert pending[0].transaction == pending[1].transaction
     assert banner(stopping)[0].startswith("Stopping; waiting for m2.")
     assert banner(stopping)[0] in printed
     assert ("/do/jobs.stop" in stopping, "/do/jobs.abandon" in stopping) == (False, True)

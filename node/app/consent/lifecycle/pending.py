@@ -83,7 +83,7 @@ class PendingState:
         return any(map(self.is_valid, (withdrawal, *self.follow_ups(withdrawal))))
 
     def is_request_to_finish(self, withdrawal: Withdrawal, journal: Journal) -> bool:
-        """Whether the call stops an exact job. That needs more sums, and repeating it would discard the model."""
+        """Whether the call stops an exact job. That needs more of this member's sums."""
         if (withdrawal.contract, withdrawal.method) != ("training", "stop"):
             return False
         call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)

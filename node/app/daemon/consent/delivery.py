@@ -86,22 +86,26 @@ class Withdrawals(Capability):
         return replace(outcome, notes=(*outcome.notes, *warnings))
 
     async def abandon(self, job: Digest, wait_s: float) -> Outcome:
-        """Repeat the stop of a tree job, which makes the ledger fail it. Raises `OperatorRefusal`."""
+        """Make the ledger fail a tree job that is stopping. Raises `OperatorRefusal`."""
         if not self._is_stopping(job):
             raise OperatorRefusal(
                 Message.of("Nothing was changed. Only the trees of a job that is stopping can be given up.")
             )
-        call = training.CONTRACT, "stop", encode(training.Stop(job))
+        method = "stop" if self._second_stop_abandons() else "abandon"
+        call = training.CONTRACT, method, encode(training.Stop(job))
         return await self._transactions.auditor.submit(*call, partial(self._transactions.submit, *call, wait_s))
 
+    def _second_stop_abandons(self) -> bool:
+        return self._transactions.engine.replica.protocol < training.ABANDON_SINCE
+
     async def _request_finish(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
-        """Send the stop of a tree job at most once, because the ledger takes a second one as giving up the trees."""
+        """Send the stop of a tree job. It is not stored, because the job needs this member's further sums."""
         call = withdrawal.contract, withdrawal.method, withdrawal.payload
         async with self._finishing:
             if self._is_stopping(withdrawal.call.job):
                 note = Message.of("The job is already stopping, so nothing was changed.")
                 return Outcome(b"", True, self._transactions.engine.replica.height, True, "", "", (note,))
-            id_ = self._waiting_id(withdrawal)
+            id_ = self._waiting_id(withdrawal) if self._second_stop_abandons() else None
             if id_ is None:
                 id_ = Digest((await self._transactions.submit(*call, None)).transaction)
         if wait_s is None:

@@ -138,6 +138,8 @@ from node.ledger.contracts.training.quorums import decisive_reports, round_quoru
 from node.ledger.contracts.training.ranges import RangeSum, by_span, may_relieve, plan_ranges, sums_of, why_not_leaves
 from node.ledger.contracts.training.refunds import REFUNDS_SINCE
 from node.ledger.contracts.training.rounds import (
+    ABANDON_SINCE,
+    abandon,
     companions,
     have,
     late,
@@ -250,6 +252,8 @@ def _examples() -> Examples:
         for org in orgs[:2]:
             yield Call(org, method, payload)
     yield Call("ada", "checkpoint", Checkpoint(job_id, 1, job_id, 2, job_id, True))
+    yield Call("ada", "stop", Stop(job_id))
+    yield Call("ada", "abandon", Stop(job_id))
 
 
 TRAINING = Contract(
@@ -287,6 +291,7 @@ TRAINING = Contract(
         "checkpoint": Method(Checkpoint, checkpoint, checkpoint_companions, since=CHAINED_SINCE),
         "checkpoint-withheld": Method(Checkpoint, checkpoint_withheld, checkpoint_companions, since=SIGNED_KEYS_SINCE),
         "stop": Method(Stop, stop),
+        "abandon": Method(Stop, abandon, since=ABANDON_SINCE),
         "end-query": Method(EndQuery, end_query, since=EXACT_SINCE),
     },
     ids={"job": "job/", "query": "query/"},
@@ -294,6 +299,7 @@ TRAINING = Contract(
 )
 
 __all__ = [
+    "ABANDON_SINCE",
     "AGGREGATION_SINCE",
     "CHAINED_SINCE",
     "CHAINED_SUMS_MAX",

@@ -72,7 +72,7 @@ class EvaluatedCommit:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """`stop`: the proposer ends a job that has begun. Its result is the best model so far."""
+    """`stop` and `abandon`: the proposer ends a job that has begun, with the best model so far or without one."""
 
     job: Digest
 

@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from dataclasses import replace
 
-from node.base.types import ZERO_DIGEST, OrgId
+from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
 from node.ledger.contracts.training.exact_types import Finish, Stopping
 from node.ledger.contracts.training.formats import pending_format
@@ -60,6 +60,8 @@ from node.ledger.contracts.training.types import (
 )
 from node.ledger.contracts.training.verified_reduction import assign_signers, sign
 
+ABANDON_SINCE = 8
+_ABANDONED = "stopped by its proposer, who did not wait for a model"
 _RULE = re.compile("[a-z-]{0,40}")
 """The reason for leaving a query. It has no room for a count or a value."""
 
@@ -67,14 +69,10 @@ _RULE = re.compile("[a-z-]{0,40}")
 def stop(context: Context, call: Stop) -> None:
     """End a job as its proposer. The best model so far is its result.
 
-    An exact job ends after its next round, which needs every participant. A second call ends it without a result.
+    An exact job ends after its next round, which needs every participant. A second call changes nothing, but before
+    `ABANDON_SINCE` it acts as `abandon`.
     """
-    proposed = context.load(Proposed, proposed_key(call.job))
-    open_ = load_open(context, call.job)
-    if proposed is None or context.org != proposed.proposer:
-        raise Rejected("not-proposer", "only the member that proposed the job stops it")
-    if is_query(context, call.job):
-        raise Rejected("is-query", "a query has no result before it ends; cancel it with `end-query`")
+    open_ = _load_own(context, call.job)
     if open_.round.training_round <= (0 if is_chained(context, call.job) else 1):
         open_.fail("stopped by its proposer before any training round was done")
     elif not open_.is_exact:
@@ -83,9 +81,29 @@ def stop(context: Context, call: Stop) -> None:
     elif context.load(Stopping, stopping_key(call.job)) is None:
         # Only its members can turn a state into a result. Some of them may have computed this round's state already.
         context.store(stopping_key(call.job), Stopping(open_.round.training_round + 1))
-    else:
-        open_.fail("stopped by its proposer, who did not wait for a model")
+    elif context.protocol < ABANDON_SINCE:
+        open_.fail(_ABANDONED)
     open_.save()
+
+
+def abandon(context: Context, call: Stop) -> None:
+    """End an exact job that is stopping without a result, as its proposer."""
+    open_ = _load_own(context, call.job)
+    if context.load(Stopping, stopping_key(call.job)) is None:
+        raise Rejected("not-stopping", "only the trees of a job that is stopping can be given up")
+    open_.fail(_ABANDONED)
+    open_.save()
+
+
+def _load_own(context: Context, job: Digest) -> OpenRound:
+    """The open round of a job that the caller may stop."""
+    proposed = context.load(Proposed, proposed_key(job))
+    open_ = load_open(context, job)
+    if proposed is None or context.org != proposed.proposer:
+        raise Rejected("not-proposer", "only the member that proposed the job stops it")
+    if is_query(context, job):
+        raise Rejected("is-query", "a query has no result before it ends; cancel it with `end-query`")
+    return open_
 
 
 def late(context: Context, call: Late) -> None:

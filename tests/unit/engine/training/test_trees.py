@@ -291,7 +291,7 @@ async def test_a_stopped_job_ends_with_the_trees_so_far(tmp_path, number):
         assert 1 <= open_forest(model)[1].rounds < 12
 
 
-async def test_a_second_stop_ends_a_job_that_waits_for_a_member(tmp_path):
+async def test_abandoning_ends_a_job_that_waits_for_a_member(tmp_path):
     async with TreeWorld(tmp_path, 2, LONG) as world:
         await reaching(world, 2)
         await world.members["m1"].stop()
@@ -299,7 +299,7 @@ async def test_a_second_stop_ends_a_job_that_waits_for_a_member(tmp_path):
         await asyncio.sleep(10)
         assert "To end it without a model" in world.members["m0"].engine.status()["notes"][0]
 
-        world.take("m0", "stop", encode(Stop(world.id)))
+        world.take("m0", "abandon", encode(Stop(world.id)))
 
         assert await failure(world) == "stopped by its proposer, who did not wait for a model"
 

@@ -7,6 +7,7 @@ import pytest
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import training as t
 from node.ledger.contracts.training.types import EXPONENT_MIN
+from node.ledger.protocol import LATEST
 from node.testing.contract_bench import ContractBench
 
 ORGS = (OrgId("ada"), OrgId("bob"))
@@ -21,8 +22,8 @@ def proposal(options=CHAINED):
 class World:
     """A job whose round 1 is open."""
 
-    def __init__(self, options=CHAINED):
-        self.bench = ContractBench(t.TRAINING, [*ORGS, "outsider"])
+    def __init__(self, options=CHAINED, protocol=LATEST):
+        self.bench = ContractBench(t.TRAINING, [*ORGS, "outsider"], protocol=protocol)
         self.id, _ = self.bench.call("ada", "propose-job", proposal(options))
         self.agree("approve", t.Approve(self.id, A, 10))
         self.agree("commit", t.Commit(self.id, 0, A, EXPONENT_MIN, 0))
@@ -114,3 +115,34 @@ def test_a_stop_in_the_first_round_keeps_its_trees():
     world.agree("checkpoint", world.checkpoint(21, is_final=True))
 
     assert (world.job.state, world.job.reason) == (t.JobState.DONE, "stopped by its proposer")
+
+
+def test_a_second_stop_keeps_the_trees():
+    world = World()
+    world.bench.call("ada", "stop", t.Stop(world.id))
+    world.agree("checkpoint", world.checkpoint(20))
+    stopping = world.job
+
+    world.bench.call("ada", "stop", t.Stop(world.id))
+
+    assert world.job == stopping
+    world.agree("checkpoint", world.checkpoint(21, is_final=True))
+    assert (world.job.state, world.job.result) == (t.JobState.DONE, t.Version(2, B))
+
+
+@pytest.mark.parametrize(("protocol", "method"), [(7, "stop"), (8, "abandon")])
+def test_the_proposer_gives_up_the_trees_of_a_stopping_job(protocol, method):
+    world = World(protocol=protocol)
+    world.bench.call("ada", "stop", t.Stop(world.id))
+    assert world.bench.refused("bob", method, t.Stop(world.id)) == "not-proposer"
+
+    world.bench.call("ada", method, t.Stop(world.id))
+
+    assert world.job.state is t.JobState.FAILED
+    assert world.job.reason == "stopped by its proposer, who did not wait for a model"
+
+
+def test_a_job_that_is_not_stopping_cannot_be_abandoned():
+    world = World()
+
+    assert world.bench.refused("ada", "abandon", t.Stop(world.id)) == "not-stopping"
