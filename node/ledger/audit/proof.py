@@ -7,7 +7,7 @@ from itertools import pairwise
 from node.base import crypto
 from node.base.ports import Verifier
 from node.base.types import CertifiedHeader, Digest, Genesis, Height
-from node.ledger.audit.selection import Concern, Subject, is_owners_upgrade
+from node.ledger.audit.selection import Concern, Subject
 from node.ledger.errors import Untrusted
 from node.ledger.inclusion import ProvenTransaction, check_entry
 from node.ledger.light_client import Step, Trusted, verify_headers
@@ -128,10 +128,6 @@ def _check_concern(audit: Audit) -> None:
     concern = Concern(audit.subject)
     entries = [entry for block in audit.blocks for entry in block.entries]
     others = {entry.transaction.id for entry in entries if not concern.takes(entry.transaction, entry.receipt)}
-    # The audit of a period can lack the earlier version of an access contract, which listed the data set.
-    others -= {
-        entry.transaction.id for entry in entries if is_owners_upgrade(audit.subject, entry.transaction, entry.receipt)
-    }
     # Other transactions may be included if a selected one names them, such as the job in which data was used.
     if not others <= concern.named:
         raise Untrusted("the audit contains a transaction that is not about its subject")

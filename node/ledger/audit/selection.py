@@ -70,7 +70,7 @@ class Concern:
         body = transaction.body
         payload = audited_payload(transaction, receipt) if body.contract in AUDITED else None
         named = _Named(transaction, payload, receipt)
-        is_upgrade = is_owners_upgrade(self._subject, transaction, receipt)
+        is_upgrade = _is_owners_upgrade(self._subject, transaction, receipt)
         is_later_version = is_upgrade and payload is not None and payload.rules.name in self._contracts
         if not is_later_version and not self._is_about(transaction, receipt, named):
             return False
@@ -128,7 +128,7 @@ class _Named:
         self.data = {text for text in named if data_owner(text) is not None} | own_data(body.org, payload)
 
 
-def is_owners_upgrade(subject: Subject, transaction: Transaction, receipt: Receipt) -> bool:
+def _is_owners_upgrade(subject: Subject, transaction: Transaction, receipt: Receipt) -> bool:
     """Whether the owner of the audited data set has upgraded one of its access contracts."""
     body = transaction.body
     is_upgrade = receipt.accepted and (body.contract, body.method) == (rules.NAME, "upgrade")

@@ -4,6 +4,7 @@ import asyncio
 import dataclasses
 import json
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ from node.app.documents.prooffile import ProofFileError, read_proof_json
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.ml.accounting import cost_of, epsilon_of
-from node.base.types import Digest, OrgId, Transaction
+from node.base.types import Digest, Height, OrgId, Transaction
 from node.cli.ledger.proof import merge_audit_parts, show_verified
 from node.cli.main import lepton
 from node.edge.storage import SqliteReader
@@ -27,7 +28,7 @@ from node.ledger.contracts.access import Ask, Fetch, Grant, Refuse, Revoke
 from node.ledger.contracts.agreements import Operation, Sign, Terms, Withdraw
 from node.ledger.contracts.membership import Leave
 from node.ledger.contracts.privacy import SetBudget, SetPersonBudget
-from node.ledger.contracts.rules import Deploy, Line, Otherwise, Outcome, RuleSet
+from node.ledger.contracts.rules import Deploy, Line, Otherwise, Outcome, RuleSet, Upgrade
 from node.ledger.contracts.sharing import Authorize, Register, Unauthorize
 from node.ledger.contracts.training import Approve, ApproveSigned, JobTerms, Used
 from node.ledger.errors import Untrusted
@@ -663,3 +664,21 @@ def test_studies_and_their_queries_are_uses_of_a_data_set(tmp_path_factory: pyte
     (use,) = readable_audit(audit)["access"]
     assert (use["operation"], use["trained"]) == ("statistics", [])
     assert [entry["query"] for entry in use["analysed"]] == ["", query.hex()]
+
+
+async def test_an_upgrade_of_the_owners_rules_for_other_data_is_refused(tmp_path: Path) -> None:
+    chain = Chain("ada", "bob")
+    for name in ("rows", "scans"):
+        chain.call("ada", "sharing", "register", Register(name, FIRST))
+    for_scans = RuleSet("open", ("scans",), (), (), Otherwise(Outcome.ALLOW, ""))
+    chain.call("ada", "rules", "deploy", Deploy(for_scans))
+    upgrade = chain.call("ada", "rules", "upgrade", Upgrade(for_scans, Height(0)))
+    await chain.write(tmp_path / "ledger.sqlite")
+    with closing(SqliteReader(tmp_path / "ledger.sqlite", frozen=True)) as reader:
+        (of_rows,), (of_scans,) = gather(reader, ROWS), gather(reader, Subject("ada/scans", ""))
+    assert of_scans.blocks[-1].entries[0].transaction == upgrade
+    padded = dataclasses.replace(of_rows, blocks=(*of_rows.blocks, of_scans.blocks[-1]))
+
+    verify_audit(chain.founding.genesis, of_rows, verify_hash)
+    with pytest.raises(Untrusted, match="not about its subject"):
+        verify_audit(chain.founding.genesis, padded, verify_hash)
