@@ -10,13 +10,15 @@ from node.app.consent.entries.shown import id_in
 from node.base.messages import Message
 from node.base.types import OrgId
 from node.edge.rpc import LISTED_MAX
-from node.ledger.contracts import access, membership
+from node.ledger.contracts import access, membership, sharing
 from node.ledger.contracts.access import Basis, State, store
 from node.ledger.contracts.contract import view
 from node.ledger.messages import refusal_message
 from node.ledger.state import Readable
 
 _DECLINED: Final = frozenset(declines.REASONS) - {declines.ENDED}
+DECLINE_MS: Final = 30_000
+"""How long an owner's daemon is given to decline a rule's grant that has no key with which to confirm it."""
 
 
 class Status(NamedTuple):
@@ -71,12 +73,25 @@ def _valid_status(state: Readable, basis: Basis, time_ms: int) -> Status:
 
 
 def _may_be_barred(state: Readable, basis: Basis, time_ms: int) -> bool:
-    """Only the owner knows whether a revocation's bar still holds. It issues the key of a rule's grant if not."""
+    """Only the owner knows whether a revocation's bar still holds. If so, it declines a rule's grant."""
+    if access.terms_of(state, basis).ruled is None:
+        return False
+    return not _is_confirmed(state, basis, time_ms) and _has_lost_access(state, basis)
+
+
+def _is_confirmed(state: Readable, basis: Basis, time_ms: int) -> bool:
     entries = view(state, access.NAME)
-    if access.terms_of(state, basis).ruled is None or store.sealed_versions(entries, basis.id):
-        return False
-    if access.download_refusal(state, basis, time_ms=time_ms) is not None:
-        return False
+    if access.download_refusal(state, basis, time_ms=time_ms) is None:
+        return bool(store.sealed_versions(entries, basis.id))
+    request = store.request(entries, basis.id)
+    return request is None or time_ms >= request.changed_ms + DECLINE_MS
+
+
+def _has_lost_access(state: Readable, basis: Basis) -> bool:
+    """Whether the owner has ever revoked the recipient's request or authorization for this data set."""
+    if sharing.is_unauthorized(view(state, sharing.NAME), basis.data, basis.recipient):
+        return True
+    entries = view(state, access.NAME)
     for id_ in entries.listed(f"by-{basis.recipient}", LISTED_MAX):
         earlier = store.request(entries, id_in(id_))
         if earlier is not None and earlier.data == basis.data and earlier.state is State.REVOKED:

@@ -8,6 +8,7 @@ from node.api.arguments import parse_moment, parse_until
 from node.app.consent.entries import declines
 from node.app.consent.entries.ids import MATCHES_MAX
 from node.app.daemon.queries import read
+from node.app.daemon.queries.grant_status import DECLINE_MS, status_of
 from node.app.daemon.queries.membership import FAULTS_SHOWN_MAX, MOTION_KINDS
 from node.app.text.timestamps import iso
 from node.base.codec import encode
@@ -15,12 +16,13 @@ from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId, Signature, Statement, VoteKind, statement_signing_bytes
 from node.edge.rpc import LISTED_MAX, OperatorRefusal
 from node.ledger.contracts import membership, rules, schemas
-from node.ledger.contracts.access import ACCESS, Ask, Cancel, Grant, GrantOnTerms, GrantTerms, Revoke
+from node.ledger.contracts.access import ACCESS, Ask, Cancel, Grant, GrantOnTerms, GrantTerms, Revoke, store
+from node.ledger.contracts.access.permissions import basis_of
 from node.ledger.contracts.agreements import AGREEMENTS, Operation, Sign, Terms
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.evidence import NAME as EVIDENCE
 from node.ledger.contracts.evidence import Report
-from node.ledger.contracts.sharing import SHARING, Register
+from node.ledger.contracts.sharing import SHARING, Authorize, Register, Unauthorize
 from node.ledger.contracts.training import TRAINING, JobTerms, newest_jobs
 from node.ledger.memory import MemoryState
 from node.ledger.system import HEAD_KEY, Head
@@ -116,6 +118,23 @@ def test_a_rules_grant_after_a_revocation_waits_until_the_owner_declines_it():
     assert (status(first), status(second)) == ("revoked", "waiting")
     bench.call("ada", "revoke", Revoke(second, declines.NOT_ADMITTED))
     assert status(second) == "refused"
+
+
+@pytest.mark.parametrize(("operation", "later"), [(Operation.DOWNLOAD, "waiting"), (Operation.COMPUTE, "granted")])
+def test_a_rules_grant_after_a_withdrawn_authorization_waits_for_its_key_or_its_time(operation, later):
+    bench = ContractBench(ACCESS, ("ada", "bob"))
+    bench.call("ada", "register", Register("rows", Digest(bytes(32))), contract=SHARING)
+    allowing = rules.RuleSet("open", ("rows",), (), (), rules.Otherwise(rules.Outcome.ALLOW, ""))
+    bench.call("ada", "deploy", rules.Deploy(allowing), contract=rules.RULES)
+    bench.call("ada", "authorize", Authorize("ada/rows", "bob"), contract=SHARING)
+    bench.call("ada", "unauthorize", Unauthorize("ada/rows", "bob"), contract=SHARING)
+    bench.state.apply(Writes(((HEAD_KEY, encode(Head(Height(9), 0))),), ()))
+
+    id_, _ = bench.call("bob", "request", Ask("ada/rows", "p", operation, None, ""))
+
+    request = store.request(view(bench.state, ACCESS.name), id_)
+    times_ms = (request.changed_ms, request.changed_ms + DECLINE_MS)
+    assert [status_of(bench.state, basis_of(id_, request), time_ms).name for time_ms in times_ms] == ["waiting", later]
 
 
 def test_requests_that_are_taken_back_without_end_hide_none_that_waits_or_stands():
