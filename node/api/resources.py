@@ -3,8 +3,9 @@
 import asyncio
 import re
 import tomllib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Annotated
 
@@ -46,6 +47,7 @@ MEMORY_MB_PER_CORE = 1_000
 OFFLINE = "is not connected"
 EMPTY_OFFER = Offer(Amount(), Amount(), 0)
 _HOURS = "^([01][0-9]|2[0-3]):[0-5][0-9]-([01][0-9]|2[0-3]):[0-5][0-9]$"
+_ABOVE_OFFER = Message.of("A limit for one lease or member cannot exceed the whole offer.")
 _NEGATIVE = Message.of("the numbers of cores and GPUs cannot be negative")
 
 
@@ -180,6 +182,8 @@ class Resources:
         orgs: Sequence[str] = (),
         hours: str = "00:00-00:00",
         longest: str = "1 d",
+        per_lease: Sequence[str] = (),
+        per_member: Sequence[str] = (),
     ) -> Outcome:
         """Like `offer`, but without a file, and after confirmation. See docs/lending.md.
 
@@ -192,6 +196,9 @@ class Resources:
             orgs: The members that may use it. Defaults to all.
             hours: The daily time window in UTC, such as `18:00-06:00`.
             longest: The maximum duration of a lease.
+            per_lease: Limits for a single lease, such as `cpu=2` or `memory=8 GB`. The others are `gpu`, `storage`
+                and `bandwidth`. Memory defaults to the cores' share of it, and the others to the whole offer.
+            per_member: Limits for all leases of one member together, likewise, but without `bandwidth`.
 
         Raises:
             InvalidArgument: A value is invalid, or the offer has cores and this machine has no sandbox.
@@ -205,8 +212,8 @@ class Resources:
         spec = OfferFile.model_validate({**amounts, "for": list(orgs), "hours": hours, "longest": longest})
         if spec.amount == Amount():
             raise InvalidArgument(Message.of("offer at least one core, or some storage"))
-        terms = _offer_terms(spec)
-        require_none(offer_problems(terms.offer, None))
+        terms = _with_limits(_offer_terms(spec), per_lease, per_member)
+        require_none(offer_problems(terms.offer, None, terms.per_member))
         if terms.offer.total.cpu:
             await require_sandbox_for_others(self._session)
         has_offer = any(offer["org"] == self._session.settings.org for offer in (await self.get())["offers"])
@@ -367,6 +374,31 @@ def _offer_terms(spec: OfferFile) -> OfferTerms:
         rates = Bandwidth(_bandwidth_mbit_s(spec.bandwidth), _bandwidth_mbit_s(lease.bandwidth or spec.bandwidth))
     per_member = None if spec.per_member is None else spec.per_member.within(offer.total)
     return OfferTerms(offer, rates, per_member)
+
+
+def _with_limits(terms: OfferTerms, per_lease: Sequence[str], per_member: Sequence[str]) -> OfferTerms:
+    total, rates = terms.offer.total, terms.bandwidth
+    lease_limits = _by_name(per_lease)
+    if bandwidth := lease_limits.pop("bandwidth", ""):
+        rates = replace(rates, lease_mbit_s_max=_bandwidth_mbit_s(bandwidth))
+    if rates.lease_mbit_s_max > rates.total_mbit_s:
+        raise InvalidArgument(_ABOVE_OFFER)
+    offer = replace(terms.offer, most=_limit(lease_limits, total))
+    return OfferTerms(offer, rates, _limit(_by_name(per_member), total) if per_member else None)
+
+
+def _by_name(limits: Sequence[str]) -> dict[str, str]:
+    return {name.strip(): value.strip() for name, _, value in (limit.partition("=") for limit in limits)}
+
+
+def _limit(limits: Mapping[str, str], total: Amount) -> Amount:
+    try:
+        limit = MemberLimit.model_validate(limits).within(total)
+    except ValidationError as error:
+        raise InvalidArgument(Message.of("A limit is invalid: {errors}", errors=describe_errors(error))) from error
+    if any(part > whole for part, whole in zip(astuple(limit), astuple(total), strict=True)):
+        raise InvalidArgument(_ABOVE_OFFER)
+    return limit
 
 
 def _bandwidth_mbit_s(text: str) -> int:

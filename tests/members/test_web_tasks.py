@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from node.api import InvalidArgument
+from node.api import InvalidArgument, resources
 from node.api.compute.details import with_details
 from node.api.programs import Programs
 from node.app.tasks.submissions import Submissions
@@ -56,6 +56,31 @@ async def confirmed(browser, action, fields):
 
 def states_on(page):
     return re.findall(r'<span class="state ([\w-]+)">', page)
+
+
+async def test_the_offer_form_sets_and_keeps_the_limits_per_lease_and_member(monkeypatch):
+    monkeypatch.setattr(resources, "require_sandbox_for_others", lambda _: asyncio.sleep(0))
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, admin):
+        offer = {"cpu": "8", "memory": "16 GB", "bandwidth": "100 Mbit/s", "per_member[=cpu]": "4"}
+        offer |= {"per_lease[=cpu]": "2", "per_lease[=memory]": "3 GB", "per_lease[=bandwidth]": "10 Mbit/s"}
+
+        too_much = (await admin.open("/do/resources.offer_machine", {**offer, "per_member[=cpu]": "9"}))[2]
+        question, _ = await confirmed(admin, "resources.offer_machine", offer)
+
+        (published,) = (await m1.client.resources.get())["offers"]
+        page = (await admin.open("/resources"))[2]
+
+    assert "cannot exceed the whole offer" in too_much
+    assert "<dt>Limit per member</dt><dd>4 CPU" in question
+    limits = [(published[name]["cpu"], published[name]["memory_mb"]) for name in ("most", "per_member")]
+    assert (limits, published["bandwidth_mbit_s"]["most"]) == ([(2, 3000), (4, 8000)], 10)
+    assert dict(re.findall(r'name="(per_[^"]+)"[^>]* value="([^"]+)"', page)) == {
+        "per_lease[=cpu]": "2",
+        "per_lease[=memory]": "3000 MB",
+        "per_lease[=bandwidth]": "10 Mbit/s",
+        "per_member[=cpu]": "4",
+        "per_member[=memory]": "8000 MB",
+    }
 
 
 @pytest.mark.skipif(sandbox.why_not() is not None, reason="needs a sandbox")

@@ -139,7 +139,7 @@ ROWS: Final = (
             {"cpu": Number},
             {
                 "gpu": Number,
-                "orgs": Texts,
+                **dict.fromkeys(("orgs", "per_lease", "per_member"), Texts),
                 **dict.fromkeys(("memory", "storage", "bandwidth", "hours", "longest"), Text),
             },
         ),
