@@ -124,12 +124,13 @@ def _own_draft(request: Request, token: str) -> Draft:
 
 
 def _resume(request: Request, draft: Draft, upload: Path) -> Response:
-    """Give a draft its file again, and keep everything else. A draft is kept longer than its upload."""
+    """Give a draft its file again, which has expired. It may be another one, so only the acceptances are dropped."""
     if not draft.upload:
         raise InvalidArgument("Either upload a file, or choose from the stored data.")
     request.app.state.uploads.remove([draft.upload])
     token = request.app.state.uploads.token_of(upload)
-    request.app.state.drafts.keep(replace(draft, source=upload.name, upload=token, error=""))
+    choices = {name: value for name, value in draft.choices.items() if name not in ("accept", "accept_header")}
+    request.app.state.drafts.keep(replace(draft, source=upload.name, upload=token, choices=choices, error=""))
     return RedirectResponse(draft.address, 303)
 
 

@@ -5,6 +5,7 @@
 // - Entries are kept in the tab's session storage, until the daemon says that it has received them, or the user signs
 //   out. A file is kept only as the token of its upload, and a secret only while its page is open.
 // - An entry is restored only if the page still has the default that it replaced. Otherwise the page is newer.
+// - What the user has accepted about one file is unticked when they choose another.
 // - A list whose chosen option is gone selects nothing.
 "use strict";
 
@@ -14,6 +15,7 @@
   const FORMS_MAX = 50;
   const FIELDS = "input[name]:not([type=hidden], [data-upload]), select[name], textarea[name]";
   const SECRETS = "[type=password], [name=salt], [data-secret]";
+  const ACCEPTANCES = "input[type=checkbox]:is([name=accept_header], [name='accept[]'])";
   const main = document.getElementById("main");
   const texts = document.getElementById("texts").dataset;
   const { place, user } = document.body.dataset;
@@ -234,6 +236,7 @@
     if (!target.form) return;
     const key = target.dataset.upload ?? [...fieldsOf(target.form)].find(([, field]) => field === target)?.[0];
     const dropsUpload = target.type === "file" || "upload" in target.dataset;
+    if (target.type === "file") target.form.querySelectorAll(ACCEPTANCES).forEach((box) => { box.checked = false; });
     const record = keep(target.form, dropsUpload ? { uploads: { [key]: "" } } : {});
     if (dropsUpload) offerUploads(target.form, record);
   }

@@ -154,3 +154,22 @@ async def test_entries_stay_with_their_object(open_link):
             await page.reload()
             await update(page, forms("first", text=text))
             assert await page.locator("[name=text]").input_value() == expected
+
+
+@pytest.mark.timeout(300)
+async def test_an_accepted_header_does_not_carry_over_to_another_file(open_link):
+    async with Cluster(members=1, network="memory") as cluster, dashboard(cluster) as (_, login, _):
+        visitor = await open_link("m1", login.link())
+        await visitor.page.goto(f"{visitor.address}/data")
+        form = await open_form(visitor.page, "data.add")
+        file, tick = form.locator("[type=file]"), form.locator("[name=accept_header]")
+        await file.set_input_files(ROWS)
+        await tick.check()
+        await form.locator("[name=name]").fill("patients")
+        assert await tick.is_checked()
+
+        await file.set_input_files({**ROWS, "name": "other.csv"})
+
+        assert not await tick.is_checked()
+        await visitor.page.reload()
+        assert (await form.locator("[name=name]").input_value(), await tick.is_checked()) == ("patients", False)
