@@ -245,6 +245,10 @@ class Contracts:
         )
         dates = [Message.of("dates.{name} is {time}.", name=date.name, time=iso(date.time_ms)) for date in rules.dates]
         notes = (*_decision_notes(examined.decisions), *dates, *examined.notes)
+        if isinstance(call, Upgrade) and rejection is None:
+            # A colleague may have published a version since this file was written.
+            latest = max(version["version"] for version in (await self.get(rules.name))["history"])
+            notes = (Message.of("This replaces version {version}.", version=latest), *notes)
         self._session.confirm(Question(tuple(rows), subject, ("line", "when", "then", "reason"), notes=notes))
         return await self._session.submit("rules", method, call)
 

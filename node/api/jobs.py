@@ -288,7 +288,8 @@ class Jobs:
     async def propose_again(self, job: str, *, without: Sequence[str] = (), accept: Sequence[str] = ()) -> Outcome:
         """Propose this member's refused or withdrawn job again, with the same terms.
 
-        It must have no program, and send no model to a member that took no part in training it, as an evaluation does.
+        It must share no files, and send no model to a member that took no part in training it, as an evaluation does.
+        A program must be allowed here. It runs to build its initial model again, which needs an admin.
 
         Args:
             job: The job. All participants must approve the new one, also those that had approved this one.

@@ -12,10 +12,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from starlette.requests import Request
+
 from node.api import InvalidArgument, Member, Question
 from node.api.oversight.permit_titles import described_title
 from node.api.sharing import newest
 from node.api.study.text import WITHOUT_ALLOWED
+from node.app.folder.settings import Folder
 from node.app.operations.table import OPERATIONS
 from node.app.text.motions import motion_key, motion_text
 from node.app.text.query_text import query_text
@@ -26,7 +29,9 @@ from node.base.messages import Message
 from node.base.threads import run_in_thread
 from node.base.types import is_org_id
 from node.edge.storage import read_card
+from node.engine.tasks.store import TaskStore
 from node.web.fields import LABELS
+from node.web.jobs import stop_effect
 
 ASKED_ELSEWHERE: Final = frozenset(
     (
@@ -60,7 +65,7 @@ WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "jobs.propose_again": ("Propose the job “{name}” again?", _PUBLIC),
     "jobs.refuse": ("Refuse the job “{name}”?", _ENDS_JOB, _PUBLIC),
     "jobs.start": ("Start the job “{name}” without the members that have not approved it?", _PUBLIC),
-    "jobs.stop": ("Stop the job “{name}”?", _ENDS_JOB, _PUBLIC),
+    "jobs.stop": ("Stop the job “{name}”?", _PUBLIC),
     "jobs.withdraw": ("Withdraw the proposal of the job “{name}”?", _ENDS_JOB, _PUBLIC),
     "linkages.refuse": ("Refuse the linkage of {name}?", _PUBLIC),
     "linkages.stop": ("Stop the linkage of {name}?", _PUBLIC),
@@ -94,6 +99,10 @@ WORDS: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """Each action's question, followed by its effects."""
 WITHHOLD: Final = ("Withhold the results of the task “{name}”?",)
+IRREVERSIBLE: Final = (
+    "An upgrade cannot be undone. Once the motion passes, a member whose Lepton doesn't support that protocol version "
+    "stops until it installs a newer one."
+)
 FETCH_NEWER: Final = ("Fetch the latest version of {name} that your grant covers?", _PUBLIC)
 FETCH_SOURCES: Final = ("Fetch the latest versions of the sources of {name}, and rebuild it?", _PUBLIC)
 UNWORDED: Final = ("Go on with this action on {name}?",)
@@ -117,8 +126,9 @@ class Confirmation(Question):
     """A question of the dashboard itself. Its `rows` describe the object, and are not what gets published."""
 
 
-async def confirmation(member: Member, action: str, arguments: Mapping[str, Any]) -> Confirmation | None:
+async def confirmation(request: Request, action: str, arguments: Mapping[str, Any]) -> Confirmation | None:
     """The question to ask before the client's method is called. Raises `ExplainedError` if the object is unknown."""
+    member = request.app.state.member
     if action in ASKED_ELSEWHERE:
         return await _fetch_question(member, action, arguments)
     if action in HARMLESS:
@@ -130,8 +140,25 @@ async def confirmation(member: Member, action: str, arguments: Mapping[str, Any]
         sentences = WITHHOLD
     name, facts = await _subject(member, action, arguments)
     entries = {LABELS[field]: _listed(arguments[field]) for field in REPEATED if arguments.get(field)}
+    words, *effects = sentences
+    sentences = (words, *await _current_effects(request, action, arguments), *effects)
     sentences += tuple(effect for field, effect in OPTIONS.items() if arguments.get(field))
     return _question(sentences, name, rows=(*facts.items(), *entries.items()))
+
+
+async def _current_effects(request: Request, action: str, arguments: Mapping[str, Any]) -> tuple[str, ...]:
+    """The effects that depend on the object, which may have changed since its page was drawn."""
+    member = request.app.state.member
+    if action == "jobs.stop":
+        return (stop_effect(await member.jobs.get(arguments["job"])),)
+    if action == "network.support" and (await member.network.motion(arguments["motion"]))["kind"] == "upgrade":
+        return (IRREVERSIBLE,)
+    if action == "tasks.review":
+        # Any open page lists a new result, so the client cannot tell whether this user has read it.
+        held = await run_in_thread(TaskStore(Folder(request.app.state.folder).tasks).waiting)
+        count = sum(each.task.hex().startswith(arguments["task"]) for each in held)
+        return (Message.of("Results that wait for review now: {count}.", count=count),)
+    return ()
 
 
 def _question(sentences: Sequence[str], name: str, rows: tuple[tuple[str, str], ...] = ()) -> Confirmation:
@@ -149,9 +176,10 @@ async def _fetch_question(member: Member, action: str, arguments: Mapping[str, A
     fetched = newest(await member.sharing.arrivals(), data, 0)
     if fetched is None or fetched["why"]:
         return None  # The client asks.
-    if fetched["version"] == (await member.data.get(data))["version"]:
+    latest = (await member.data.get(data))["version"]
+    if fetched["version"] == latest:
         return None
-    return _question(FETCH_NEWER, data)
+    return _question(FETCH_NEWER, data, rows=(("Latest version", str(latest)),))
 
 
 async def _subject(member: Member, action: str, arguments: Mapping[str, Any]) -> _Subject:

@@ -27,8 +27,8 @@ _TAKE_CONTRACT: Final = ("contracts.check", "contracts.deploy", "contracts.upgra
 
 Handler = Callable[..., Any]
 """Takes the request, a `Member` and the action's keyword arguments."""
-FirstQuestion = Callable[[Member, str, Mapping[str, Any]], Awaitable[Question | None]]
-"""Takes an action and its arguments, and returns what to ask before the client's own questions."""
+FirstQuestion = Callable[[Request, str, Mapping[str, Any]], Awaitable[Question | None]]
+"""Takes the request, an action and its arguments, and returns what to ask before the client's own questions."""
 
 
 class Unconfirmed(ExplainedError):
@@ -72,7 +72,7 @@ async def perform(
         await _require_own(request.app.state.member, checked["job"])
     if action == "data.remove":
         await _require_fetched(request.app.state.member, str(checked.get("name", "")))
-    if first_question is not None and (question := await first_question(request.app.state.member, action, checked)):
+    if first_question is not None and (question := await first_question(request, action, checked)):
         confirm(question)
     async with Member(folder, confirm=confirm, say=lambda text: notices.append(without_paths(request, text))) as member:
         try:

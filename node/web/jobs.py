@@ -18,12 +18,12 @@ from node.app.consent.lifecycle.environments import environment_names
 from node.app.folder.settings import Folder
 from node.app.jobs.evaluation_text import score_notes
 from node.app.jobs.protections import TOPICS, describe
-from node.app.jobs.repeating import refuser, why_not_again
+from node.app.jobs.repeating import refuser, runs_program_again, why_not_again
 from node.app.jobs.selection import overall_score, why_stopped
 from node.app.jobs.terms import count_title, describe_terms
 from node.app.text.member_lists import LISTED_MAX, activity_groups, offline_members
 from node.base.errors import ExplainedError
-from node.base.messages import has_code
+from node.base.messages import Message, has_code
 from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 from node.base.sandbox.bundle import files_in, require_reviewable
 from node.edge.rpc import DaemonRefused
@@ -106,6 +106,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "count_title": count_title(job),
             "parent": None if job["parent"] is None else await member.jobs.get(job["parent"]["job"]),
             "why_not_again": why_not_again(job, org),
+            "runs_program_again": runs_program_again(job),
+            "stop_effect": stop_effect(job),
             "refuser": refuser(job),
             "score_notes": score_notes(job) if "evaluation" in job and job["evaluation"]["mean_scores"] else [],
             "absences": absences(job, versions, offline_members(status), translate),
@@ -231,6 +233,20 @@ def explanations(job: Job, metrics: Metrics, org: str, translate: Translations) 
         yield translate("The job's metric is undefined on this member's held-out rows, which may have only one class.")
     if metrics.stride > 1:
         yield translate("The charts show one round in {count}.", count=metrics.stride)
+
+
+def stop_effect(job: Job) -> str:
+    """What stopping the job would do now."""
+    if job.get("evaluation"):
+        return Message.of("This ends the job for all members.")
+    if job["training_round"] < (1 if job["boosting"] else 2):
+        return Message.of("This ends the job for all members. No round is finished yet, so it has no model.")
+    if job["boosting"]:
+        return Message.of(
+            "This ends the job for all members. The trees so far become its model after a few more sums, for which "
+            "all participants must be online."
+        )
+    return Message.of("This ends the job for all members. The best model so far becomes its result.")
 
 
 def _best_round(job: Job, metrics: Metrics, score: Score | None) -> int | None:

@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from node.api import InvalidArgument
 from node.app.authoring.files.job_proposal import JobProposal
 from node.app.jobs.continuation import continued
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
 from node.edge.rpc import OperatorRefusal
-from node.engine.training.starts import STARTS
+from node.edge.rpc.actor import Actor, acting_as
+from node.engine.training.starts import STARTS, start_path
 from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import builtin_programs
 from node.learning.spec.job import JobSpec
@@ -147,3 +149,31 @@ async def test_batchnorm_statistics_include_the_spread_between_members(monkeypat
         norm = load(read_preprocessing(preparation), parameters)[0]
         assert (norm.running_mean[3].item(), norm.running_var[3].item()) == pytest.approx((0.5, 0.25), abs=1e-3)
         assert judge(model, paths).accuracy > 0.9
+
+
+@pytest.mark.tier("release")
+async def test_a_withdrawn_program_runs_when_an_admin_proposes_it_again():
+    source = builtin_programs()["perceptron"] + "\n# Not built in.\n"
+    async with Cluster(members=2, network="memory") as cluster:
+        m1, first = cluster["m1"], await proposed(cluster, source)
+        await cluster.until(start_path(m1.folder.models, first).exists)
+        await m1.client.jobs.withdraw(first.hex())
+        await cluster.until(lambda: not list((m1.folder.models / STARTS).glob("*.safetensors")))
+        program = JobSpec.parse(terms(source).recipe).program
+        with acting_as(Actor("ann", "dashboard")), pytest.raises(InvalidArgument, match="only an admin"):
+            await m1.client.jobs.propose_again(first.hex())
+        Programs(m1.folder).forbid(program.digest)
+        with pytest.raises(InvalidArgument, match="not allowed here"):
+            await m1.client.jobs.propose_again(first.hex())
+
+        for member in cluster.running:
+            Programs(member.folder).allow(program)
+        again = await m1.client.jobs.propose_again(first.hex())
+        await cluster.until_height(again.height)
+        job = bytes.fromhex(again.id)
+        for member in cluster.running:
+            write_rows(member)
+            assert (await approve_unmasked(member, job)).accepted
+        await cluster.until(lambda: {one["state"] for one in seen(cluster, job)} == {"done"}, 120)
+
+        assert seen(cluster, job)[0]["recipe"] == seen(cluster, first)[0]["recipe"]

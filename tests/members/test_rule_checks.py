@@ -166,4 +166,5 @@ async def test_two_approvers_see_what_an_upgrade_releases_and_a_stop_drops_it(tm
             assert f"{grant.hex()[:12]} of north would gain these versions of {DATA}: 1" in notes
             assert "does not end the grants" in notes
             assert "2199-01-01" in notes
+        assert "This replaces version 2." in questions[-2].notes
         assert await net.refusal(grant, version=1) is None

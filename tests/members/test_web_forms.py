@@ -7,12 +7,17 @@ import pytest
 
 from node.api.session import STILL_WAITING
 from node.app.operations.table import OPERATIONS, form_actions
+from node.base.codec import encode
 from node.base.types import ZERO_DIGEST
+from node.ledger.contracts.membership import Upgrade
+from node.ledger.contracts.resources import Amount
+from node.ledger.contracts.tasks import Propose
 from node.ledger.contracts.training import Approve, JobTerms
+from node.ledger.protocol import LATEST
 from node.testing.cluster import Cluster
 from node.web import dispatch
 from node.web.confirmations import ASKED_ELSEWHERE, HARMLESS
-from tests.members.test_web import dashboard, served
+from tests.members.test_web import HOUR_MS, dashboard, served
 from tests.tools.proposals import encoded_proposal
 from tests.tools.sharing import say
 
@@ -69,6 +74,40 @@ async def test_a_question_names_its_object_and_is_asked_again_if_that_has_change
 
         assert state(member, job) != "proposed"
         assert browser.cookies["lepton-received"] == "1-2"
+
+
+async def test_a_question_states_the_effects_that_depend_on_its_object():
+    async with Cluster(members=2, network="memory", protocol=LATEST - 1) as cluster, dashboard(cluster) as served_m1:
+        member, _, browser = served_m1
+        job = (await proposed(member)).hex()
+        await say(cluster, "m2", "membership", "upgrade", Upgrade(LATEST))
+        await cluster.until(lambda: member.up.backend.read("membership", {})["motions"])
+        (motion,) = member.up.backend.read("membership", {})["motions"]
+
+        stop = (await browser.open("/do/jobs.stop", {"job": job}))[2]
+        vote = (await browser.open("/do/network.support", {"motion": motion["id"]}))[2]
+
+        assert "No round is finished yet, so it has no model." in stop
+        assert "An upgrade cannot be undone." in vote
+
+
+async def test_a_result_that_arrives_before_the_answer_is_not_released():
+    def hold(start):
+        run = member.folder.tasks / "runs" / f"{task}-{start}"
+        run.mkdir(parents=True)
+        (run / "held").touch()
+
+    async with served() as (member, _, browser):
+        proposal = Propose("sums", bytes(32), bytes(32), 1, (), "", Amount(10_000, 1), HOUR_MS, HOUR_MS)
+        task = (await member.submit("tasks", "propose", encode(proposal))).receipt.transaction.hex()
+        hold(0)
+        answer = await browser.confirmed("/do/tasks.review", {"task": task, "release": "yes"})
+        hold(1)
+
+        again = (await browser.open("/do/tasks.review", answer))[2]
+
+        assert "has changed since" in again
+        assert "Results that wait for review now: 2." in again
 
 
 @pytest.mark.tier("release")

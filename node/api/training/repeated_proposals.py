@@ -21,13 +21,18 @@ from node.app.jobs.continuation import (
     with_masks_for,
     with_optimizer_state,
 )
-from node.app.jobs.repeating import why_not_again
+from node.app.jobs.proposal import build_start, stage
+from node.app.jobs.repeating import runs_program_again, why_not_again
+from node.app.tasks.allowlist import Programs
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.edge.rpc import Outcome
+from node.edge.rpc.actor import caller
 from node.edge.rpc.model_shapes import ModelParent
-from node.engine.training.starts import stage_start
+from node.engine.training.files import file_digest
+from node.engine.training.starts import stage_start, start_digest
 from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import canonical_json
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
@@ -38,6 +43,8 @@ async def propose_again(session: Session, job: Job, without: Sequence[str]) -> O
     """See `Jobs.propose_again`."""
     if why := why_not_again(job, session.settings.org):
         raise InvalidArgument(why)
+    if runs_program_again(job) and not (caller().is_admin or caller().via == "command"):
+        raise InvalidArgument(Message.of("Proposing this job again runs its program here, which only an admin may do."))
     orgs = participants_after(job["participants"], (), without)
     await session.require_members(orgs)
     earlier = await run_in_thread(lambda: _own_proposal(Folder(session.folder), job["id"]))
@@ -47,6 +54,7 @@ async def propose_again(session: Session, job: Job, without: Sequence[str]) -> O
     proposal = _for_participants(session, earlier, orgs)
     if parent is not None:
         proposal = await _with_start(session, proposal, parent)
+    await run_in_thread(lambda: _stage_program(Folder(session.folder), earlier, builds_start=parent is None))
     call = proposal.call((await session.client.status())["protocol"])
     if parent is not None:
         await session.require_record("continuing", ref=call_ref("training", *call), job=parent["job"])
@@ -63,6 +71,26 @@ def _own_proposal(folder: Folder, id_: str) -> JobView:
             Message.of("This member has no record of proposing these terms, so it doesn't send their model to anyone.")
         )
     return job
+
+
+def _stage_program(folder: Folder, job: JobView, *, builds_start: bool) -> None:
+    """Stage the source of the job's program, if it has one, and the initial model that the program builds."""
+    spec, programs = JobSpec.of(job), Programs(folder)
+    program, start = spec.program, None
+    if program is None:
+        return
+    source = program.source or programs.source_of(program.digest)
+    if not source or not programs.is_allowed(program):
+        raise InvalidArgument(Message.of("The job's program is not allowed here. Propose it from its job file."))
+    if builds_start:
+        model = program.model_copy(update={"source": source})
+        recipe = spec.recipe.model_copy(update={"model": model, "start": None})
+        start = build_start(canonical_json(recipe.model_dump()), folder.root, None)
+        if start is None or file_digest(start) != start_digest(job):
+            raise InvalidArgument(
+                Message.of("The program now builds another initial model. Propose the job from its job file.")
+            )
+    stage(folder, program, start, {})
 
 
 async def _require_right_to_model(session: Session, parent: ModelParent, orgs: Sequence[str]) -> None:

@@ -18,12 +18,21 @@ def why_not_again(job: Job, org: str) -> str:
     if "evaluation" in job:
         return Message.of("An evaluation sends its model to other members, so an admin must propose a new one.")
     spec = JobSpec.from_json(job["recipe"])
-    if spec.claims_program or (spec.claims_start and job["parent"] is None):
+    if spec.program is None:
+        lacks_files = spec.claims_program or (spec.claims_start and job["parent"] is None)
+    else:
+        lacks_files = bool(spec.program.shared)
+    if lacks_files:
         return Message.of(
             "The job's files and initial model were deleted when it ended. Propose it from its job file or its "
             "parent model instead."
         )
     return ""
+
+
+def runs_program_again(job: Job) -> bool:
+    """Whether proposing the job again runs its program, because its initial model was deleted when it ended."""
+    return job["parent"] is None and JobSpec.from_json(job["recipe"]).claims_program
 
 
 def refuser(job: Job) -> str | None:

@@ -123,7 +123,7 @@ def propose_again(
 ) -> None:
     """Propose your refused or withdrawn job again, with the same terms.
 
-    All participants must approve the new job. For other terms, or a job with a program, propose its job file instead.
+    All participants must approve the new job. For other terms, or with shared files, propose its job file instead.
 
     Example: lepton job propose-again 3f9a --without east
     """

@@ -27,7 +27,7 @@ def test_every_question_names_the_object_of_its_form():
 def test_every_question_is_translated():
     texts = {text for sentences in WORDS.values() for text in sentences}
     texts |= {*confirmations.WITHHOLD, *confirmations.UNWORDED, *LABELS.values(), *OPTIONS.values()}
-    texts |= {*confirmations.FETCH_NEWER, *confirmations.FETCH_SOURCES}
+    texts |= {*confirmations.FETCH_NEWER, *confirmations.FETCH_SOURCES, confirmations.IRREVERSIBLE}
 
     assert texts - catalogue("zh", "texts").keys() == set()
 
