@@ -12,6 +12,7 @@ from node.app.authoring.files.schemafile import read_schema_file
 from node.app.folder.settings import Folder
 from node.app.folder.settings_file import fallback_encoding
 from node.base.findings.acceptance import require_accepted
+from node.base.messages import Message
 from node.base.table_formats import TABLE_KINDS
 from node.edge.rpc import topics
 from node.edge.vault import Vault, Version, VersionNotFound
@@ -32,11 +33,21 @@ class Checked:
     fit: "Fit"
 
 
+_CONVERT = Message.of("fix it with: {lepton data convert}")
+
+
 class DoesNotFit(InvalidArgument):
     """A table was not added because it doesn't match its schema. `checked` has the details."""
 
-    def __init__(self, path: Path | str, checked: Checked, advice: str = "fix it with: lepton data convert") -> None:
-        super().__init__(f"{path} does not match {checked.schema}, so nothing was added; {advice}")
+    def __init__(self, path: Path | str, checked: Checked, advice: str = _CONVERT) -> None:
+        super().__init__(
+            Message.of(
+                "{path} does not match {schema}, so nothing was added; {advice}",
+                path=path,
+                schema=checked.schema,
+                advice=advice,
+            )
+        )
         self.checked = checked
 
 

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from node.base.messages import Message
+from node.base.messages import SENTENCE, Message
 
 if TYPE_CHECKING:
     # Most importers of this module do not need pydantic, which is slow to import.
@@ -109,18 +109,20 @@ def _message(fault: _Fault) -> str:
         case "value_error" if "error" in context:
             return str(context["error"])  # Unlike `msg`, it keeps the structure of a `Message`.
         case "extra_forbidden":
-            return "there is no such key here"
+            return Message.of("there is no such key here")
         case "missing":
-            return "required, but missing"
+            return Message.of("required, but missing")
         case "union_tag_not_found":
-            return f"`{key}` is required"
+            return Message.of("`{key}` is required", key=key)
         case "union_tag_invalid":
             return f"`{key}` must be one of {context['expected_tags']}, not {context['tag']!r}"
         case "too_short" | "string_too_short" if context["min_length"] == 1:
-            return "must not be empty"
+            return Message.of("must not be empty")
         case "too_short":
-            return f"must have at least {context['min_length']} items"
+            return Message.of("must have at least {count} items", count=context["min_length"])
         case "too_long":
-            return f"must have at most {context['max_length']} items"
+            return Message.of("must have at most {count} items", count=context["max_length"])
     expected = _expected_type(fault)
-    return f"must be {expected}" if expected else str(fault["msg"]).removeprefix("Value error, ")
+    if expected:
+        return Message.of("must be {kind}", kind=Message(expected, name=SENTENCE))
+    return str(fault["msg"]).removeprefix("Value error, ")

@@ -10,6 +10,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.messages import Message
 from node.ledger.contracts.schemas import SchemaColumn
 from node.tables.diagnostics import are_bands, cause_of
 from node.tables.matching import with_categories
@@ -84,10 +85,12 @@ class Fitting:
         self._examples: dict[tuple[str, str], list[Misfit]] = {}
         for name, column in self._schema.items():
             if column.required and name not in names:
-                self._add(Misfit(None, name, "column", None, "the schema requires this column"))
+                self._add(Misfit(None, name, "column", None, Message.of("the schema requires this column")))
         for name in names:
             if name not in self._schema:
-                self._add(Misfit(None, name, "column", None, "the schema has no such column: drop or rename it"))
+                self._add(
+                    Misfit(None, name, "column", None, Message.of("the schema has no such column: drop or rename it"))
+                )
 
     def take(self, batch: Batch) -> None:
         """Check the next rows."""
@@ -125,8 +128,8 @@ class Fitting:
             for at, value in zip(shown.to_pylist(), as_python(cells.take(shown)), strict=True):
                 cause = cause_of(value) if rule == "type" and isinstance(value, str) else None
                 if cause and are_bands(cells.drop_null().unique().to_pylist()):
-                    cause = "the column has bands, so the schema must declare it as text"
-                more = f": {cause}" if cause else ""
+                    cause = Message.of("the column has bands, so the schema must declare it as text")
+                more = ": " + cause if cause else ""
                 self._add_example(Misfit(int(batch.rows[at]), name, rule, shown_value(value), reason + more))
 
     def _add(self, misfit: Misfit) -> None:
@@ -143,18 +146,22 @@ class Fitting:
 def _violations(column: SchemaColumn, cells: Any) -> Iterator[tuple[str, str, Any]]:
     """Yield (rule, explanation, mask of the cells that break it). A cell breaks one rule at most."""
     if not column.nullable:
-        yield "missing", "the schema does not allow missing values", pc.is_null(cells)
+        yield "missing", Message.of("the schema does not allow missing values"), pc.is_null(cells)
     values, invalid = typed(column.type, cells)
-    yield "type", f"not of type {column.type}", invalid
+    yield "type", Message.of("not of type {type}", type=column.type), invalid
     outside = _outside(column, values)
     if outside is not None:
-        yield "range", f"not {describe_ranges(column)}", outside
+        yield "range", Message.of("not {range}", range=describe_ranges(column)), outside
     if column.categories:
         texts = with_categories(as_text(values), column.categories)
         is_declared = pc.is_in(texts, value_set=pa.array(column.categories, pa.string()))
         if outside is not None:
             is_declared = pc.or_(is_declared, outside)
-        yield "category", "not one of the schema's categories", pc.and_(pc.is_valid(values), pc.invert(is_declared))
+        yield (
+            "category",
+            Message.of("not one of the schema's categories"),
+            pc.and_(pc.is_valid(values), pc.invert(is_declared)),
+        )
 
 
 def describe_ranges(column: SchemaColumn) -> str:
@@ -163,11 +170,11 @@ def describe_ranges(column: SchemaColumn) -> str:
         case None, None:
             return ""
         case least, None:
-            return f"at least {least}"
+            return Message.of("at least {least}", least=least)
         case None, most:
-            return f"at most {most}"
+            return Message.of("at most {most}", most=most)
         case least, most:
-            return f"from {least} to {most}"
+            return Message.of("from {least} to {most}", least=least, most=most)
 
 
 def _outside(column: SchemaColumn, values: Any) -> Any | None:

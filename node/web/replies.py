@@ -3,7 +3,7 @@
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from starlette.requests import Request
 
@@ -13,6 +13,7 @@ from node.api.joining import Invited
 from node.api.network import Vote
 from node.api.oversight.purging import summary
 from node.api.session import STILL_WAITING
+from node.api.tables import DoesNotFit
 from node.app.operations.table import OPERATIONS
 from node.base.messages import Message
 from node.edge.rpc import AWAITS_SECOND, PENDING, DaemonRefused, Outcome
@@ -23,6 +24,10 @@ from node.web.pages import PageData, local_page
 from node.web.permissions import without_paths
 from node.web.remedies import controls_for
 
+if TYPE_CHECKING:
+    from node.tables import Misfit
+
+VIOLATIONS_MAX: Final = 20
 JOB_PROPOSALS: Final = (
     "jobs.propose",
     "jobs.propose_draft",
@@ -100,6 +105,8 @@ def failure_page(form: Submission, error: Exception) -> PageData:
     if isinstance(error, DaemonRefused) and approves:
         # The client has already removed the upload that it added to the vault.
         remarks = [remark for remark in remarks if not _suggests_removal(remark)]
+    if isinstance(error, DoesNotFit):
+        remarks += map(_violation, error.checked.fit.examples[:VIOLATIONS_MAX])
     why = without_paths(form.request, str(error))
     facts = {"why": why, "remarks": remarks, "origin": form.origin}
     if remedies := controls_for(why, form.action):
@@ -179,6 +186,17 @@ def _unread_notes(request: Request, outcome: Outcome) -> list[str]:
     question: Question | None = getattr(request.state, "confirmed", None)
     read = question.notes if question is not None and question.review is not None else ()
     return [note for note in outcome.notes if note not in read]
+
+
+def _violation(misfit: "Misfit") -> str:
+    """Where a table violates its schema."""
+    if misfit.row is None:
+        return Message.of("Column {column}: {problem}", column=misfit.column, problem=misfit.words)
+    if not misfit.column:
+        return Message.of("Row {row}: {problem}", row=misfit.row, problem=misfit.words)
+    return Message.of(
+        "Row {row}, column {column}: {problem}", row=misfit.row, column=misfit.column, problem=misfit.words
+    )
 
 
 def _suggests_removal(note: str) -> bool:

@@ -6,6 +6,7 @@ from typing import Final
 from node.analytics.sums.vetoes import VETO_ADVICE
 from node.base.messages import Message, recognize
 from node.ledger.messages.endings import JOB_ENDINGS
+from node.web.query_advice import ADVICE
 
 STUDY_ENDINGS: Final = {
     "study-ended-by-amendment": "amended by study {study}",
@@ -20,6 +21,7 @@ STUDY_ENDINGS: Final = {
 VETOES: Final = {f"veto-{rule}": advice for rule, advice in VETO_ADVICE.items()}
 """All releases compute a query's advice alike, so it has no structure either."""
 _STUDY_ENDED: Final = "its study ended ("
+_BETWEEN_SENTENCES: Final = re.compile(r"(?<=\.) (?=[A-Z])")
 _OPTION: Final = re.compile(r"(?<![\w-])(--[a-z][a-z0-9-]*)")
 
 
@@ -32,7 +34,7 @@ def ending(reason: str) -> str:
 
 
 def with_page_advice(text: str) -> str:
-    """Why a query has no result. A veto's usual advice gets its code, and other advice has its options marked."""
+    """Why a query has no result. Known advice gets its codes, and other advice has its options marked."""
     if isinstance(text, Message):
         if text.as_remedy() is not None:
             return text
@@ -41,5 +43,11 @@ def with_page_advice(text: str) -> str:
         parts = [part if is_template and type(part) is str else with_page_advice(part) for part in text.parts]
         return Message(*parts, kind=text.kind, name=text.name)
     if isinstance(recognized := recognize(text, VETOES), Message):
+        return recognized
+    return Message(" ").join(map(_sentence, _BETWEEN_SENTENCES.split(text)))
+
+
+def _sentence(text: str) -> str:
+    if isinstance(recognized := recognize(text, ADVICE), Message):
         return recognized
     return Message(*(Message.option(piece) if _OPTION.fullmatch(piece) else piece for piece in _OPTION.split(text)))

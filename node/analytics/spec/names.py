@@ -7,7 +7,7 @@ from difflib import get_close_matches
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.fields import is_name
-from node.base.messages import Message, fitted
+from node.base.messages import SENTENCE, Message, fitted
 
 LISTED_MAX = 12
 _NAME_CHARACTERS_MAX = 100
@@ -46,10 +46,15 @@ def unknown(what: str, name: str, known: Iterable[str]) -> AnalyticsError:
     names = list(known)
     name = name[:_NAME_CHARACTERS_MAX]
     if numbered := _numbered(name, names):
-        return AnalyticsError(f"several columns are named {name!r}: choose from {listed(numbered)}")
+        return AnalyticsError(
+            Message.of("several columns are named {name!r}: choose from {names}", name=name, names=listed(numbered))
+        )
+    absent = Message.of("there is no {what} {name!r}", what=Message(what, name=SENTENCE), name=name)
     if match := closest(name, names):
-        return AnalyticsError(f"there is no {what} {name!r}: did you mean {match!r}?")
-    return AnalyticsError(f"there is no {what} {name!r}" + (f": choose from {listed(names)}" if names else ""))
+        return AnalyticsError(Message.of("{absent}: did you mean {match!r}?", absent=absent, match=match))
+    if names:
+        return AnalyticsError(Message.of("{absent}: choose from {names}", absent=absent, names=listed(names)))
+    return AnalyticsError(absent)
 
 
 def _numbered(name: str, columns: Iterable[str]) -> list[str]:

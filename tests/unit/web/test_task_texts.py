@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from node.analytics.queries.dominance import DOMINATED
 from node.api.compute.lease_reasons import LEASE_REFUSALS
 from node.api.errors import QueryBlocked
 from node.app.text.query_text import query_text
@@ -13,6 +14,7 @@ from node.base.messages import Message
 from node.engine.tasks.reasons import PROGRAM_NOT_ALLOWED, TASK_ENDINGS, TASK_REFUSALS
 from node.ledger.contracts.studies import consent_needed
 from node.web.i18n import Translations, catalogue
+from node.web.query_advice import ADVICE
 from node.web.study_endings import STUDY_ENDINGS, VETOES, ending, with_page_advice
 from tests.tools.message_templates import SOURCE
 
@@ -63,12 +65,12 @@ def test_a_page_shows_a_query_without_options():
 
 def test_a_page_shows_a_blocked_querys_advice_without_options():
     usual = QueryBlocked("3f9a", "cohort-size", VETOES["veto-cohort-size"].format(cohort="oldest", k=5))
-    other = QueryBlocked("3f9a", "invalid-values", "Exclude them with --where.")
+    other = QueryBlocked("3f9a", "invalid-values", "Correct them, or exclude them with --where.")
 
     chinese = Translations("zh").message(with_page_advice(str(usual)))
 
     assert re.findall("[a-z-]+", chinese) == ["cohort-size", "oldest"]
-    assert Translations("en").message(with_page_advice(str(other))).endswith("Exclude them with “where”.")
+    assert Translations("en").message(with_page_advice(str(other))).endswith("exclude them with “where”.")
 
 
 def test_a_missing_consent_is_translated_but_gets_no_code():
@@ -76,3 +78,26 @@ def test_a_missing_consent_is_translated_but_gets_no_code():
 
     assert re.findall("[a-z]+", Translations("zh").message(refusal)) == ["north"]
     assert Message(refusal).code == ""
+
+
+def test_each_sentence_of_advice_is_in_the_source_and_is_translated():
+    texts = [text for path in SOURCE.glob("analytics/**/*.py") for text in literals(path) if isinstance(text, str)]
+    written = "\n".join(texts).replace("{--cohort}", "--cohort")
+    # The source puts these together from a subject and the rest.
+    assembled = {"advice-small-crosstab", "advice-cohort-few-events", "advice-group-few-events"}
+
+    assert {code for code, text in ADVICE.items() if re.sub(r"{\w+}", "{}", text) not in written} == assembled
+    assert ADVICE.keys() <= catalogue("zh", "messages").keys()
+
+
+@pytest.mark.parametrize(
+    ("advice", "names"),
+    [
+        (DOMINATED, []),
+        ("The cohort has fewer than 5 events or censored rows. Choose a larger cohort with --cohort.", []),
+        ("The table of a by b has a cell with fewer than 5 rows, and any other cell would reveal it.", ["a", "b"]),
+    ],
+)
+def test_advice_is_translated_sentence_by_sentence(advice, names):
+    assert with_page_advice(advice) == advice
+    assert re.findall("[A-Za-z]+", Translations("zh").message(with_page_advice(advice))) == names

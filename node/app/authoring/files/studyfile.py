@@ -127,13 +127,13 @@ class StudyFileError(ExplainedError):
 
 def _one_line(text: str) -> str:
     if not text.isprintable() or not text.strip():
-        raise ValueError("must be one line of printable text")
+        raise ValueError(Message.of("must be one line of printable text"))
     return text
 
 
 def _org(name: str) -> str:
     if not is_org_id(name):
-        raise ValueError(f"{name!r} is not a valid organisation name")
+        raise ValueError(Message.of("{name!r} is not a valid organisation name", name=name))
     return name
 
 
@@ -247,13 +247,18 @@ def read_study_file(path: Path) -> StudyFile:
         study = _validated(fields, plan)
         if plan.disclosure != "guarded" and plan.exclusive and is_exclusive_written:
             raise StudyFileError(
-                f"only a guarded study can be exclusive, but this one is {plan.disclosure}: remove `exclusive = true`"
+                Message.of(
+                    "only a guarded study can be exclusive, but this one is {mode}: remove `exclusive = true`",
+                    mode=plan.disclosure,
+                )
             )
         if plan.disclosure == "private" and not study.confirmed_public:
             raise StudyFileError(
-                "all members can read a private study's plan without noise, and a draft takes its ranges, levels and "
-                "missing codes from your rows. Replace them with public ones, or check that they are public. Then set "
-                "confirmed_public = true at the top of the file"
+                Message.of(
+                    "all members can read a private study's plan without noise, and a draft takes its ranges, levels "
+                    "and missing codes from your rows. Replace them with public ones, or check that they are public. "
+                    "Then set confirmed_public = true at the top of the file"
+                )
             )
         return study
     except (AnalyticsError, StudyFileError) as error:
@@ -321,7 +326,11 @@ def _plan(fields: dict[str, Any]) -> Plan:
         if "levels" in column or not column.get("expression"):
             column.setdefault("kind", "categorical" if "levels" in column else "numeric")
         if column.get("kind") == "categorical" and (extra := column.keys() - CategoricalColumn.model_fields.keys()):
-            raise StudyFileError(f"columns.{name}: `{min(extra)}` is for numeric columns: remove it, or `levels`")
+            raise StudyFileError(
+                Message.of(
+                    "columns.{name}: `{key}` is for numeric columns: remove it, or `levels`", name=name, key=min(extra)
+                )
+            )
         for key in ("levels", "missing"):
             if isinstance(column.get(key), list):
                 column[key] = [_as_text(value) for value in column[key]]
@@ -344,14 +353,18 @@ def _require_filled(columns: object) -> None:
     advice = []
     for key, example in (("levels", '["no", "yes"]'), ("range", "[0, 120]")):
         if names := [name for name, column in _tables(columns) if column.get(key) == FILL_IN]:
-            advice.append(f"write the `{key}` of {listed(names)}, such as {example}")
+            advice.append(
+                Message.of(
+                    "write the `{key}` of {names}, such as {example}", key=key, names=listed(names), example=example
+                )
+            )
     if advice:
         raise StudyFileError(
             Message.error(
                 "draft-unfilled",
                 'the draft still has "{marker}": {advice}. Or delete those columns, also from the cohorts',
                 marker=FILL_IN,
-                advice=", and ".join(advice),
+                advice=Message(", and ").join(advice),
             )
         )
 
@@ -359,11 +372,15 @@ def _require_filled(columns: object) -> None:
 def _merge_derived(columns: object, derived: object) -> None:
     """`[derived]` is short for the `expression` of each column. They are computed in its order."""
     if not isinstance(derived, dict) or not all(isinstance(text, str) and text for text in derived.values()):
-        raise StudyFileError('derived: write each column as NAME = "EXPRESSION", and put the table at the end')
+        raise StudyFileError(
+            Message.of('derived: write each column as NAME = "EXPRESSION", and put the table at the end')
+        )
     for name, text in derived.items():
         if isinstance(columns, dict) and isinstance(columns.get(name, {}), dict):
             if "expression" in columns.get(name, {}):
-                raise StudyFileError(f"derived.{name}: columns.{name} has an expression too: remove one")
+                raise StudyFileError(
+                    Message.of("derived.{name}: columns.{name} has an expression too: remove one", name=name)
+                )
             columns[name] = {**columns.pop(name, {}), "expression": text}
 
 
@@ -375,8 +392,8 @@ def _require_known(where: str, table: Mapping[str, Any], keys: Iterable[str]) ->
     known = list(keys)
     for key, value in table.items():
         if key not in known:
-            dotted = " A name with a dot needs quotes." if where and isinstance(value, dict) else ""
-            raise StudyFileError(f"{where}{unknown('key', key, known)}{dotted}")
+            dotted = " " + Message.of("A name with a dot needs quotes.") if where and isinstance(value, dict) else ""
+            raise StudyFileError(Message(where, str(unknown("key", key, known)), dotted))
 
 
 def _as_text(value: object) -> object:

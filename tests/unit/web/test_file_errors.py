@@ -1,0 +1,62 @@
+"""A Chinese page shows the errors of a study file, and a table's violations of its schema, without English."""
+
+from types import SimpleNamespace
+
+import pyarrow as pa
+import pytest
+
+from node.api.tables import DoesNotFit
+from node.app.authoring.files.studyfile import StudyFileError, read_study_file
+from node.ledger.contracts.schemas import SchemaColumn
+from node.tables.raw import Batch
+from node.tables.validation import Fitting
+from node.web import replies
+from node.web.i18n import Translations
+from tests.tools.crawl.checks import COMMAND, ENGLISH
+
+pytestmark = pytest.mark.tier("ci")
+
+HEAD = 'name = "a"\npurpose = "b"\nexpires = 2099-01-01\n'
+AGE = "[columns.age]\nrange = [0, 120]\n"
+
+
+def english_in(text):
+    return ENGLISH.findall(COMMAND.sub("", Translations("zh").message(text)))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{HEAD}qouta = 3\n{AGE}",
+        f'{HEAD}quota = "many"\n{AGE}',
+        f'{HEAD}owners = ["?"]\n{AGE}',
+        f'{HEAD}queries = ["cuont"]\n{AGE}',
+        f'{HEAD}disclosure = "exact"\nexclusive = true\n{AGE}',
+        f'{HEAD}disclosure = "private"\nepsilon = 4.0\n{AGE}',
+        f'{HEAD}{AGE}levels = ["x", "y"]\n',
+        f"{HEAD}{AGE}[derived]\nold = 1\n",
+        f'name = "a"\n{AGE}',
+    ],
+)
+def test_an_error_of_a_study_file_is_translated(tmp_path, text):
+    (tmp_path / "study.toml").write_text(text)
+
+    with pytest.raises(StudyFileError) as refusal:
+        read_study_file(tmp_path / "study.toml")
+
+    assert english_in(str(refusal.value)) == []
+
+
+def test_a_page_lists_where_a_table_violates_its_schema(monkeypatch):
+    monkeypatch.setattr(replies, "without_paths", lambda _, text: text)
+    fitting = Fitting([SchemaColumn("age", "integer", "", "0", "120", (), "", True, True)], ["age", "town"])
+    fitting.take(
+        Batch(pa.array([1, 2]).to_numpy(), pa.record_batch({"age": ["130", "old"], "town": ["a", "b"]}), (), 0)
+    )
+    error = DoesNotFit("rows.csv", SimpleNamespace(schema="m1/people/1", fit=fitting.result()))
+
+    facts = replies.failure_page(replies.Submission(None, "data.add", [], []), error).facts
+
+    assert "Row 1, column age: not from 0 to 120" in facts["remarks"]
+    assert len(facts["remarks"]) == 3
+    assert [english_in(text) for text in (facts["why"], *facts["remarks"])] == [[]] * 4
