@@ -154,7 +154,8 @@ async def test_forms_lead_from_an_agreement_to_the_deletion_statement(sites):
         form = await recipient.page(path)
         assert "download Versions 2 Until 2098-12-31 Beneficiaries m1, m2 Agreement" in text_of(form)
 
-        await recipient.submit(form, "sharing.fetch")
+        question, outcome = await recipient.submit(form, "sharing.fetch")
+        assert question != outcome
         (download,) = await api.sharing.arrivals()
         assert [step["state"] async for step in api.sharing.until_here(download)][-1] == "here"
         assert "Version 2: here" in text_of(await recipient.page("/data"))
@@ -169,7 +170,8 @@ async def test_forms_lead_from_an_agreement_to_the_deletion_statement(sites):
         assert outside[:8] in outcome
         assert "m2 has not stated" in await owner.page(path)
 
-        _, outcome = await recipient.submit(await recipient.page("/data"), "data.remove")
+        question, outcome = await recipient.submit(await recipient.page("/data"), "data.remove")
+        assert "Delete permanently" in question
         assert "Deleted version 2 of m1/rows" in outcome
         await owner.cluster.until(lambda: access.deletion(owner.member.up.store.state, bytes.fromhex(request["id"])))
         assert "m2 has signed a statement" in await owner.page(path)

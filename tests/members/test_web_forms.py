@@ -23,6 +23,8 @@ from tests.tools.sharing import say
 
 pytestmark = pytest.mark.tier("ci")
 
+CHINESE = {"Accept-Language": "zh"}
+
 
 async def proposed(member, participants=("m1", "m2")):
     terms = JobTerms("Heart", "tests", participants, 1, 2, b"{}")
@@ -89,6 +91,7 @@ async def test_a_question_states_the_effects_that_depend_on_its_object():
 
         assert "No round is finished yet, so it has no model." in stop
         assert "An upgrade cannot be undone." in vote
+        assert "目前尚未完成任何一轮" in (await browser.open("/do/jobs.stop", {"job": job}, **CHINESE))[2]
 
 
 async def test_a_result_that_arrives_before_the_answer_is_not_released():
@@ -108,6 +111,7 @@ async def test_a_result_that_arrives_before_the_answer_is_not_released():
 
         assert "has changed since" in again
         assert "Results that wait for review now: 2." in again
+        assert "当前等待审核的结果" in (await browser.open("/do/tasks.review", answer, **CHINESE))[2]
 
 
 @pytest.mark.tier("release")

@@ -1,9 +1,12 @@
 """Which states the network's history lacks. They come from the product's enums, so a new one cannot be missed."""
 
-from typing import get_args
+from typing import get_args, get_origin, get_type_hints
 
 from node.app.consent.lifecycle import overview
+from node.app.daemon.queries.agreements import AgreementState
+from node.app.daemon.queries.contracts import VersionStatus
 from node.app.daemon.queries.membership import MOTION_KINDS
+from node.edge.rpc.compute_shapes import Lease, Lending
 from node.edge.rpc.linkage_shapes import LinkageState
 from node.edge.rpc.study_shapes import QueryState
 from node.ledger.contracts import access, linkages, membership, rules, studies, tasks, training
@@ -14,6 +17,12 @@ def _names(states):
     return {state.name.lower() for state in states}
 
 
+def _lists_leases(hint):
+    return get_origin(hint) is list and get_args(hint)[0].__required_keys__ >= Lease.__required_keys__
+
+
+LEASE_LISTS = {name for name, hint in get_type_hints(Lending).items() if _lists_leases(hint)}
+"""A lease's state is the list that it is in."""
 REQUIRED = {
     "member": {*_names(membership.State), "offline"},
     "motion": {*(MOTION_KINDS[kind] for kind in get_args(membership.Motion)), "expired"},
@@ -28,10 +37,10 @@ REQUIRED = {
     "linkage": {*_names(linkages.State), *get_args(LinkageState)},
     "permit": set(get_args(overview.State)),
     "decision of a rule": _names(rules.Outcome),
-    # These have no enum, because their states follow from other fields.
-    "agreement": {"not signed", "in force", "withdrawn", "expired"},
-    "rule": {"active", "scheduled", "superseded", "closed"},
-    "lease": {"waiting", "lent"},
+    "agreement": set(get_args(AgreementState)),
+    # That state lasts only until the ledger has closed the rule.
+    "rule": set(get_args(VersionStatus)) - {"stopped here"},
+    "lease": LEASE_LISTS,
 }
 
 
@@ -90,24 +99,15 @@ async def _rules(client):
     for summary in (await client.contracts.list())["contracts"]:
         contract = await client.contracts.get(summary["contract"])
         for version in contract["history"]:
-            yield "rule", _rule_state(version, contract["in_force"] or 0)
+            yield "rule", version["status"]
             for line in (*version["lines"], version["otherwise"]):
                 yield "decision of a rule", line["then"]
-
-
-def _rule_state(version, in_force):
-    if not version["data"]:
-        return "closed"
-    if version["version"] == in_force:
-        return "active"
-    return "scheduled" if version["version"] > in_force else "superseded"
 
 
 async def _compute(client):
     for task in await client.tasks.list():
         yield "task", "failed" if task["state"] == "done" and task["error"] else task["state"]
     lending = await client.resources.get()
-    if lending["leases"]:
-        yield "lease", "lent"
-    if lending["waiting"]:
-        yield "lease", "waiting"
+    for name in LEASE_LISTS:
+        if lending[name]:
+            yield "lease", name

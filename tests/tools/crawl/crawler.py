@@ -35,6 +35,8 @@ class Crawler:
         self._ids = {}
         """The ids on each page that was opened."""
         self._submitted = 0
+        self.questions = {}
+        """For each action that was submitted without an error, whether it always asked before it acted."""
 
     @property
     def pages(self):
@@ -72,6 +74,8 @@ class Crawler:
             body = urlencode([*values, (KEY, f"{self._language}-{self._submitted}")])
             status, document = await self._open("POST", form.action, source, body)
             asks = document is not None and any(SEEN in one.hidden for one in document.forms)
+            if action is not None and status < 400:
+                self.questions[action] = asks and self.questions.get(action, True)
             if action is not None and status < 400 and not asks and action != "jobs.new":
                 skipped.add(action)
             await self.follow_links()

@@ -13,6 +13,8 @@ class Report:
 
     def __init__(self):
         self.faults = {}
+        self.asked, self.unasked = set(), set()
+        """The actions whose form led to a question, and those whose form acted at once."""
 
     def add(self, visitor, kind, text, page):
         # A text without a catalogue entry is usually also found as English.

@@ -45,4 +45,6 @@ async def crawl(network, visitors, unsubmitted=()):
         skipped = {INVITE, *unsubmitted}
         for crawler in crawlers:
             await crawler.submit_forms(skipped)
+            for action, asks in crawler.questions.items():
+                (report.asked if asks else report.unasked).add(action)
     return report

@@ -1,5 +1,8 @@
 """Reads agreements: their terms, who signed them, and whether they are in force now."""
 
+from collections.abc import Mapping
+from typing import Final, Literal, get_args
+
 from node.app.consent.entries.ids import resolve_id
 from node.app.text.agreement_text import limited_versions
 from node.app.text.timestamps import iso, now_ms, until_text
@@ -11,7 +14,10 @@ from node.ledger.contracts import agreements
 from node.ledger.contracts.agreements import Agreement, why_not_in_force
 from node.ledger.contracts.contract import view
 
-IN_FORCE = "in force"
+AgreementState = Literal["in force", "not signed", "withdrawn", "expired"]
+IN_FORCE: Final = "in force"
+_STATES: Final[Mapping[str, AgreementState]] = {state.replace(" ", "-"): state for state in get_args(AgreementState)}
+"""By the code with which the ledger says why an agreement is not in force."""
 
 
 def read_agreements(state: StateReader, agreement: str = "") -> list[data_shapes.Agreement]:
@@ -34,7 +40,7 @@ def _agreement(id_: Digest, agreement: Agreement, now: int) -> data_shapes.Agree
     return {
         "id": id_.hex(),
         "title": terms.title,
-        "state": IN_FORCE if refusal is None else refusal.code.replace("-", " "),
+        "state": IN_FORCE if refusal is None else _STATES[refusal.code],
         "parties": list(terms.parties),
         "drafter": agreement.drafter,
         "signed": [{"org": signature.org, "at": iso(signature.time_ms)} for signature in agreement.signed],

@@ -1,7 +1,7 @@
 """Reads organisations' contracts and their versions."""
 
 from collections.abc import Container, Mapping
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from node.base.messages import Message
 from node.base.ports import StateReader
@@ -12,6 +12,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules import RuleSet, Schedule, Version
 from node.ledger.system import head
 
+VersionStatus = Literal["active", "scheduled", "superseded", "closed", "stopped here"]
 _STOPPED_HERE: Final = "stopped here"
 
 
@@ -76,6 +77,7 @@ def _summary(state: StateReader, contract: str, stopped: Container[str]) -> dict
     height = _next_height(state)
     current = schedule.at(height)
     version = _shown_version(state, contract, schedule)
+    status: VersionStatus
     if not version.rules.data:
         status = "closed"
     elif contract in stopped:
@@ -100,9 +102,10 @@ def _summary(state: StateReader, contract: str, stopped: Container[str]) -> dict
     }
 
 
-def _version_status(summary: Mapping[str, Any], number: int) -> str:
+def _version_status(summary: Mapping[str, Any], number: int) -> VersionStatus:
     if number == summary["in_force"]:
-        return str(summary["status"])
+        status: VersionStatus = summary["status"]
+        return status
     if all(number != planned["version"] for planned in summary["to_come"]):
         return "superseded"
     return _STOPPED_HERE if summary["stopped_here"] else "scheduled"
