@@ -56,7 +56,7 @@ ADVICE: Final = {
     "advice-lower-rate": "Train with a lower learning rate.",
     "advice-larger-cohort": "Choose a larger cohort with --cohort.",
     "advice-exclude-where": "Exclude them with --where.",
-    "advice-other-column": "Use a larger cohort or another column; `lepton stats table1` shows the totals.",
+    "advice-other-column": "Use a larger cohort or another column; `{command}` shows the totals.",
     "advice-pooled-curve": "Omit --by for the pooled curve, or compare the other sites in a study without it.",
     "advice-cohort-few-events": "The cohort has fewer than {k} events or censored rows.",
     "advice-group-few-events": "A group of {column} has fewer than {k} events or censored rows.",

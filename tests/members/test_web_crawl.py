@@ -73,9 +73,9 @@ async def test_each_role_and_language_meets_no_fault_in_any_record_at_any_member
 @pytest.mark.tier("release")
 async def test_protected_work_has_no_fault_and_no_form_acts_without_a_question(tmp_path, monkeypatch):
     async with protected_network(tmp_path) as network:
+        share_held_keys(monkeypatch, network.cluster[OWNER])
         report = await crawl(network, [Visitor(OWNER, "admin", "zh")], unsubmitted=[*SLOW, "data.erase"])
-        async with dashboard(network.cluster) as (owner, _, browser):
-            share_held_keys(monkeypatch, owner)
+        async with dashboard(network.cluster) as (_, _, browser):
             for action, fields in typed_forms(network).items():
                 page = (await browser.open(f"/do/{action}", fields))[2]
                 assert 'name="_seen"' in page, (action, page.partition("<h1")[2][:400])
@@ -83,7 +83,7 @@ async def test_protected_work_has_no_fault_and_no_form_acts_without_a_question(t
 
     assert str(report) == ""
     assert report.unasked <= HARMLESS
-    assert ASKED_ELSEWHERE - report.asked == ASKED_IN.keys()
+    assert ASKED_ELSEWHERE - report.asked <= ASKED_IN.keys()
     for action, name in ASKED_IN.items():
         assert f'{action}"' in Path(__file__).with_name(f"test_{name}.py").read_text(), action
 

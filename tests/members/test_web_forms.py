@@ -78,6 +78,7 @@ async def test_a_question_names_its_object_and_is_asked_again_if_that_has_change
         assert browser.cookies["lepton-received"] == "1-2"
 
 
+@pytest.mark.tier("release")
 async def test_a_question_states_the_effects_that_depend_on_its_object():
     async with Cluster(members=2, network="memory", protocol=LATEST - 1) as cluster, dashboard(cluster) as served_m1:
         member, _, browser = served_m1

@@ -58,6 +58,7 @@ def states_on(page):
     return re.findall(r'<span class="state ([\w-]+)">', page)
 
 
+@pytest.mark.tier("release")
 async def test_the_offer_form_sets_and_keeps_the_limits_per_lease_and_member(monkeypatch):
     monkeypatch.setattr(resources, "require_sandbox_for_others", lambda _: asyncio.sleep(0))
     async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, admin):

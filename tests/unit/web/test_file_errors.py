@@ -14,7 +14,7 @@ from node.web import replies
 from node.web.i18n import Translations
 from tests.tools.crawl.checks import COMMAND, ENGLISH
 
-pytestmark = pytest.mark.tier("ci")
+pytestmark = pytest.mark.tier("release")
 
 HEAD = 'name = "a"\npurpose = "b"\nexpires = 2099-01-01\n'
 AGE = "[columns.age]\nrange = [0, 120]\n"

@@ -83,8 +83,8 @@ def test_a_missing_consent_is_translated_but_gets_no_code():
 def test_each_sentence_of_advice_is_in_the_source_and_is_translated():
     texts = [text for path in SOURCE.glob("analytics/**/*.py") for text in literals(path) if isinstance(text, str)]
     written = "\n".join(texts).replace("{--cohort}", "--cohort")
-    # The source puts these together from a subject and the rest.
-    assembled = {"advice-small-crosstab", "advice-cohort-few-events", "advice-group-few-events"}
+    # These have other fields than the source's literals.
+    assembled = {"advice-other-column", "advice-small-crosstab", "advice-cohort-few-events", "advice-group-few-events"}
 
     assert {code for code, text in ADVICE.items() if re.sub(r"{\w+}", "{}", text) not in written} == assembled
     assert ADVICE.keys() <= catalogue("zh", "messages").keys()

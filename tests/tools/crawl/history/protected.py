@@ -82,6 +82,7 @@ async def _propose_private_work(network):
     studies, limit = Studies(network.cluster), PrivacyLimit(cost_of(EPSILON), None)
     terms = {"name": "队列", "purpose": PURPOSE, "owners": PAIR, "kinds": ("count",)}
     await studies.propose(PRIVATE_PLAN, limit, **terms)
+    studies.analyst = RECIPIENT
     network.ids["study"] = (await studies.propose(**terms)).hex()
     await network.settle()
 
