@@ -26,6 +26,7 @@ from node.ledger.messages.endings import JOB_DEPARTURES, JOB_ENDINGS, UNEXPLAINE
 from node.tables import PersonColumn
 from node.web import charts, connection_failures, outcomes, remedies, sign_in
 from node.web.i18n import CATALOGUES, LANGUAGES, Translations, catalogue
+from node.web.query_advice import ADVICE
 from tests.tools import inbox_items
 from tests.tools.message_templates import entry_of, fields_in, templates
 from tests.unit.web.test_task_texts import REASONS
@@ -119,7 +120,7 @@ def test_the_recognized_messages_are_those_in_the_daemons_source():
 def test_translations_have_the_fields_of_their_codes():
     chinese = catalogue("zh", "messages")
     declared = [
-        *(RECOGNIZED | REASONS | UNEXPLAINED_LEAVE | STORED).items(),
+        *(RECOGNIZED | REASONS | ADVICE | UNEXPLAINED_LEAVE | STORED).items(),
         *((one.code, one.text) for one in templates()),
     ]
     required = {

@@ -55,7 +55,7 @@ async def _add_data(network):
     for org in PAIR:
         file = network.file("patients.csv", table(org, range(20)))
         await network.do(network[org].data.add(file, "patients", label="病历", purpose=PURPOSE))
-    file = network.file("visits.csv", table("visits", range(100, 130)))
+    file = network.file("visits.csv", table("visits", range(200, 230)))
     await network.do(network[OWNER].data.add(file, "visits", label="病历", purpose=PURPOSE))
 
 
@@ -122,4 +122,4 @@ async def _submit_task(network):
 
 
 async def _opt_out(network):
-    await network.do(network[OWNER].data.exclude("visits", column="nid", ids=["P00103"]))
+    await network.do(network[OWNER].data.exclude("visits", column="nid", ids=["P00203"]))
