@@ -179,10 +179,11 @@ async def test_a_draft_outlasts_its_upload(tmp_path, monkeypatch):
         form, _ = await submit(ann, {"upload@": await upload(ann, "own.csv", STORED)})
         again = await upload(ann, "own.csv", STORED)
 
-        _, expired = await submit(ann, form | {"label": "ill", "name": "Kept"})
+        _, expired = await submit(ann, form | {"label": "ill", "name": "Kept", "accept_header": "yes"})
         _, resumed = await submit(ann, {"draft": form["draft"], "upload@": again})
         _, review = await submit(ann, form | {"label": "ill", "name": "Kept"})
 
     assert ["Upload the file again" in page for page in (expired, resumed)] == [True, False]
     assert 'name="name" value="Kept"' in resumed
+    assert ['name="accept_header" value="yes" checked' in page for page in (expired, resumed)] == [True, False]
     assert 'name = "Kept"' in job_text(review)
