@@ -189,9 +189,9 @@ class Namespaces:
             _code("ip", "netns", "delete", name)
 
 
-def why_unavailable() -> str | None:
+def why_unavailable(programs: Iterable[str] = PROGRAMS) -> str | None:
     """What to do before this machine can make namespaces; None if it can."""
-    missing = sorted({package for program, package in PROGRAMS.items() if shutil.which(program) is None})
+    missing = sorted({PROGRAMS[program] for program in programs if shutil.which(program) is None})
     if missing:
         return f"this needs more programs: apt-get install {' '.join(missing)}"
     return "only root makes network namespaces: run this with sudo" if os.geteuid() else None

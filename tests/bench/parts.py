@@ -59,6 +59,7 @@ from tests.bench.training import measure_round_and_epoch, measure_training, mlp_
 from tests.bench.trees import measure_job, measure_speed, measure_tree_memory
 from tests.bench.wan import measure_big_model, measure_cut, measure_delays, measure_outbound
 from tests.bench.web import measure_web
+from tests.bench.whole_job import WHOLE_JOBS, measure_whole_job, whole_job_metric
 from tests.bench.whole_tables import PATIENTS
 from tests.tools.postgres import NOT_INSTALLED, programs
 from tests.tools.previous_release import RELEASE_0_4
@@ -90,6 +91,7 @@ class Benchmark:
     """Runs only when it is named."""
     needs_sandbox: bool = False
     needs_namespaces: bool = False
+    needs_own_network: bool = False
     needs_postgresql: bool = False
     needs_release: bool = False
     seconds_max: int | None = SECONDS_MAX
@@ -100,6 +102,8 @@ class Benchmark:
         if self.needs_postgresql and programs() is None:
             return NOT_INSTALLED
         if self.needs_release and (reason := RELEASE_0_4.why_unavailable()):
+            return reason
+        if self.needs_own_network and (reason := why_unavailable(["ip"])):
             return reason
         if self.needs_namespaces:
             return why_unavailable()
@@ -122,6 +126,17 @@ def chosen_parts(name: str | None) -> list[str]:
 
 def _consortium(metric: str, measure: Callable[[], list[Metric]]) -> Benchmark:
     return Benchmark((metric,), lambda _place: asyncio.to_thread(measure), on_request=True, seconds_max=None)
+
+
+def _whole_job(job: str) -> Benchmark:
+    return Benchmark(
+        (whole_job_metric(job),),
+        lambda place: asyncio.to_thread(measure_whole_job, place.root, job),
+        on_request=True,
+        needs_sandbox=True,
+        needs_own_network=True,
+        seconds_max=None,
+    )
 
 
 def _growth(workload: str) -> Benchmark:
@@ -411,6 +426,7 @@ PARTS: Mapping[str, Benchmark] = {
     "jobcheck": Benchmark(
         ("job_check_mb",), lambda place: table_commands.measure_job_check(place.root), on_request=True
     ),
+    **{f"whole-job-{job}": _whole_job(job) for job in WHOLE_JOBS},
     "script-memory": Benchmark(
         SCRIPT_MEMORY_METRICS,
         lambda place: asyncio.to_thread(measure_script_memory, place.root, place.count),
