@@ -140,10 +140,12 @@ class ChildProcess:
         if self._memory_limit is None or not self.lives or time.monotonic() < self._measured_s + MEMORY_FRESH_S:
             return
         limit, reason = self._memory_limit
+        # A slow measurement misses what is allocated meanwhile, so its age counts from its start.
+        started_s = time.monotonic()
         used = await asyncio.to_thread(
             lambda: memory_used(process_tree(self.pid), inputs=self._inputs, exact_above=limit)
         )
-        self._measured_s = time.monotonic()
+        self._measured_s = started_s
         if used > limit:
             self.end_because(reason)
 
