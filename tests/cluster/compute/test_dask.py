@@ -15,6 +15,7 @@ from node.base.work import Resources, WorkError, WorkProgram, WorkRange
 from node.edge.compute.dask.engine import DaskEngine
 from node.edge.compute.dask.probe import probe
 from node.edge.compute.settings import Compute
+from node.edge.transport import free_port
 from node.engine.tasks.capacity import UNAVAILABLE, CapacityTracker
 from node.ledger.contracts.resources import Amount
 
@@ -42,9 +43,7 @@ def tls(tmp_path):
 @pytest.fixture
 def cluster(tls):
     """The address of a scheduler with two workers, and the workers' processes."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    address = f"tls://127.0.0.1:{port}"
+    address = f"tls://127.0.0.1:{free_port()}"
     options = ["--tls-ca-file", "ca.pem", "--tls-cert", "ca.pem", "--tls-key", "key.pem"]
     environment = {**os.environ, "PYTHONPATH": os.getcwd()}
 

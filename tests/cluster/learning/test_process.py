@@ -66,6 +66,25 @@ def ignore(_line: str) -> None:
     pass
 
 
+def repeated(data: Path, times: int) -> Path:
+    header, _, rows = data.read_text().partition("\n")
+    path = data.with_name("repeated.csv")
+    path.write_text(f"{header}\n{rows * times}")
+    return path
+
+
+async def begin_long_training(learner: Learner, data: Path) -> asyncio.Task[object]:
+    """Returns after the first of 1,000 epochs. The rest takes far longer than a test needs to interrupt it."""
+    many = repeated(data, 20)
+    plan = await prepared(learner, many, recipe(epochs=1000, batch_rows=1))
+    begun = asyncio.Event()
+    training = asyncio.create_task(
+        learner.train(JOB, plan.preprocessing, many, 1, plan.initial, lambda _line: begun.set())
+    )
+    await begun.wait()
+    return training
+
+
 async def test_a_job_from_statistics_to_model_file(learner, data):
     told: list[str] = []
     plan = await prepared(learner, data, recipe())
@@ -149,13 +168,8 @@ async def test_a_loss_that_is_no_number_leaves_the_process_warm(learner, data):
 
 
 async def test_a_killed_process_is_told_and_replaced(learner, data):
-    plan = await prepared(learner, data, recipe(epochs=1000, batch_rows=1))
+    training = await begin_long_training(learner, data)
     process = learner.process_id(JOB)
-    begun = asyncio.Event()
-    training = asyncio.create_task(
-        learner.train(JOB, plan.preprocessing, data, 1, plan.initial, lambda _line: begun.set())
-    )
-    await begun.wait()
 
     psutil.Process(process).kill()
 
@@ -191,12 +205,7 @@ async def test_an_allocation_above_the_memory_limit_names_the_limit(tmp_path):
 
 
 async def test_cancelled_training_leaves_no_process_and_the_job_goes_on(learner, data):
-    plan = await prepared(learner, data, recipe(epochs=1000, batch_rows=1))
-    begun = asyncio.Event()
-    training = asyncio.create_task(
-        learner.train(JOB, plan.preprocessing, data, 1, plan.initial, lambda _line: begun.set())
-    )
-    await begun.wait()
+    training = await begin_long_training(learner, data)
 
     training.cancel()
     await asyncio.wait([training])
@@ -207,12 +216,7 @@ async def test_cancelled_training_leaves_no_process_and_the_job_goes_on(learner,
 
 
 async def test_closing_in_mid_training_ends_the_process(learner, data):
-    plan = await prepared(learner, data, recipe(epochs=1000, batch_rows=1))
-    begun = asyncio.Event()
-    training = asyncio.create_task(
-        learner.train(JOB, plan.preprocessing, data, 1, plan.initial, lambda _line: begun.set())
-    )
-    await begun.wait()
+    training = await begin_long_training(learner, data)
 
     await learner.close(JOB)
 
