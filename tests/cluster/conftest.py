@@ -28,6 +28,7 @@ from node.edge.storage import SqliteReader
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import TrainingRound, training_round
 from tests.tools.forking.client import children
+from tests.tools.heights import until_caught_up
 from tests.tools.previous_release import PreviousClient
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -86,6 +87,10 @@ class Site(ProcessCluster):
 
         return await self.until(agree, "one head at all members", timeout_s)
 
+    def wait_for_blocks(self) -> None:
+        """Wait until each running member has the blocks that any of them has now."""
+        asyncio.run(until_caught_up([self.folder(org) for org in self.orgs]))
+
     async def catch_up(self, org: str, witness: str) -> None:
         """Wait until `org` holds the block and the state that `witness` has now."""
         goal = await self.ask(witness)
@@ -103,12 +108,37 @@ class Site(ProcessCluster):
         assert block.block.digest.hex() == goal["head_digest"]
         assert block.block.header.state_root.hex() == goal["state_root"]
 
+    def assert_verifies(self, org: str, status: Mapping[str, Any]) -> None:
+        """`lepton chain verify` proves the member's chain, which includes the head in this status.
+
+        It may be longer by now, because daemons submit transactions of their own.
+        """
+        verified = lepton_json("--dir", self.folder(org), "chain", "verify")
+        assert verified["height"] >= status["height"]
+        with self.reading(org) as reader:
+            for head in (status, verified):
+                certified = reader.block(head["height"])
+                assert certified is not None
+                assert certified.block.digest.hex() == head["head_digest"]
+        assert certified.block.header.state_root.hex() == verified["state_root"]
+
     async def linked(self, org: str) -> dict[str, Any]:
         """Wait until a member, started again, is linked to all others; its status."""
         statuses = await self.until(
             lambda ss: all(peer["connected"] for peer in ss[org]["peers"]), f"{org} to be linked", WAIT_S_MAX, [org]
         )
         return statuses[org]
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Suspend all daemons, so that no file is renamed or deleted while their folders are read."""
+        for org in self.orgs:
+            self.pause(org)
+        try:
+            yield
+        finally:
+            for org in self.orgs:
+                self.resume(org)
 
     @contextmanager
     def reading(self, org: str) -> Iterator[SqliteReader]:

@@ -54,12 +54,21 @@ class Pair:
         self.tools = tools
         self.daemons = {}
         self.starts_processes = True
+        self._site = tools.Site(root, ["east", "west"])
+        self._last_org = None
 
     def folder(self, org):
         return self.root / org
 
+    def _arguments(self, org, words):
+        """The command line, once the member has the blocks of the other member's commands."""
+        if self.daemons and org != self._last_org:
+            self._site.wait_for_blocks()
+        self._last_org = org
+        return ["--dir", str(self.folder(org)), *map(str, words)]
+
     def lepton(self, org, *words):
-        arguments = ["--dir", str(self.folder(org)), *map(str, words)]
+        arguments = self._arguments(org, words)
         if self.starts_processes:
             return self.tools.lepton(*arguments)
         done = CliRunner().invoke(application, arguments, env={"COLUMNS": "200", "NO_COLOR": "1"})
@@ -70,10 +79,10 @@ class Pair:
         return json.loads(self.lepton(org, *words, "--json").stdout)
 
     def refused(self, org, *words):
-        return self.tools.refused("--dir", self.folder(org), *words)
+        return self.tools.refused(*self._arguments(org, words))
 
     def raised(self, org, *words):
-        return self.tools.raised("--dir", self.folder(org), *words)
+        return self.tools.raised(*self._arguments(org, words))
 
     def init(self, org):
         passphrase = self.root / f"{org}.passphrase"
@@ -92,8 +101,7 @@ class Pair:
             )
 
     def linked(self, org):
-        site = self.tools.Site(self.root, ["east", "west"])
-        asyncio.run(site.linked(org))
+        asyncio.run(self._site.linked(org))
 
     def stop(self):
         for daemon in self.daemons.values():
@@ -461,9 +469,9 @@ def with_model(pair, job):
 
 def test_a_flipped_byte_is_found_at_its_height(pair):
     mine = pair.folder("west") / "data" / "rows.csv"
-    pair.lepton("west", "data", "add", mine, "--name", "mine", "--label", "Mine", "--purpose", "tests", "--yes")
+    added = pair.json("west", "data", "add", mine, "--name", "mine", "--label", "Mine", "--purpose", "tests", "--yes")
+    height = added["height"]
     blocks = pair.json("west", "chain", "blocks", "--last", "1000")
-    height = blocks[0]["height"]
     shown = pair.json("west", "chain", "block", height)
     verified = pair.json("west", "chain", "verify")
     copy = pair.root / "copy"
@@ -479,9 +487,11 @@ def test_a_flipped_byte_is_found_at_its_height(pair):
         flipped[len(flipped) // 2] ^= 1
         tampered.execute("UPDATE blocks SET block = ? WHERE height = ?", (bytes(flipped), height))
 
-    assert [block["height"] for block in blocks] == list(range(height, 0, -1))
-    assert shown["digest"] == blocks[0]["digest"]
-    assert shown["receipts"][0]["method"] == "register"
+    assert [block["height"] for block in blocks] == list(range(len(blocks), 0, -1))
+    assert shown["digest"] == blocks[-height]["digest"]
+    # The daemons' own transactions may share the block, or follow it.
+    methods = {receipt["transaction"]: receipt["method"] for receipt in shown["receipts"]}
+    assert methods[added["transaction"]] == "register"
     assert verified["height"] >= height
     assert f"height {height}" in pair.tools.refused("--dir", copy, "chain", "verify")
     assert "no block" in pair.raised("west", "chain", "block", 100_000)

@@ -116,7 +116,8 @@ def test_recipient_gets_the_rows_but_nobody_gets_the_query_url_or_password(net, 
     assert file.name == "patients.parquet"
     assert [tuple(row.values()) for row in rows] == net.postgres.execute(QUERY.replace("*", ", ".join(names)))
     own = {net.east / "node.toml", net.east / "warehouse.password"}
-    seen = {str(path): path.read_bytes() for path in net.site.root.rglob("*") if path.is_file() and path not in own}
+    with net.site.paused():
+        seen = {str(path): path.read_bytes() for path in net.site.root.rglob("*") if path.is_file() and path not in own}
     assert not [name for name, content in seen.items() if ROW_MARKER.encode() in content or b"PAR1\x15" in content]
     seen["file"] = file.read_bytes()
     seen["record"] = to_bytes(open_vault(net.east, None).records.version("patients"))

@@ -174,7 +174,7 @@ async def test_proposer_killed_while_votes_are_out(trial):
     await killed_and_back(trial, victim, witness, is_killed=True)
 
 
-async def test_the_job_ends_with_the_same_bytes_everywhere(trial, tools):
+async def test_the_job_ends_with_the_same_bytes_everywhere(trial):
     await trial.stop_job()
     statuses = await trial.site.same_head()
 
@@ -182,9 +182,7 @@ async def test_the_job_ends_with_the_same_bytes_everywhere(trial, tools):
     assert len({path.parts[: len(trial.site.root.parts) + 1] for path in paths}) == 4
     assert len({path.read_bytes() for path in paths}) == 1
     assert len({status["state_root"] for status in statuses.values()}) == 1
-    found = tools.lepton_json("--dir", trial.site.folder("long_beach"), "chain", "verify")
-    assert found["head_digest"] == statuses["budapest"]["head_digest"]
-    assert found["state_root"] == statuses["budapest"]["state_root"]
+    trial.site.assert_verifies("long_beach", statuses["budapest"])
 
 
 @pytest.mark.tier("release")
@@ -305,9 +303,10 @@ async def proposed(site, org):
 async def killed_and_back(trial, victim, witness, *, is_killed=False):
     """Kill; the others finish the training round in time; the killed one returns and joins the next one."""
     site = trial.site
-    number = trial.rounds(witness)[-1].training_round
     if not is_killed:
         site.kill(victim)
+    # Only the victim's ledger stands still.
+    number = trial.rounds(victim)[-1].training_round
 
     await trial.until_absent(witness, victim)
     with site.reading(witness) as reader:

@@ -108,7 +108,9 @@ def test_three_members_continue_after_one_restores_the_backup_that_its_rotation_
         assert net.json("north", "keys", "activate")["accepted"]
         net.run("south", "network", "join", net.json("north", "network", "invite")["line"])
         assert "no new keys are waiting" in net.refusal("north", "keys", "activate")
-        net.until_level()
+        # The new node key comes into force with a later block. North must not lose a vote for that one.
+        tools.wait_for(lambda: net.card("north", at="north")["node_key_in_force"] != first["node_key"], "the new key")
+        asyncio.run(site.same_head())
         rotated = net.card("north", at="east")
         assert all(rotated[field] != first[field] for field in FIELDS)
 

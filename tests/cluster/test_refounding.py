@@ -225,6 +225,7 @@ def test_a_private_study_goes_on_with_what_it_had_left_and_a_restored_founder(fo
     (root / "study.toml").write_text(PRIVATE_STUDY)
     study = approve(net.publish("north", "study", "propose", root / "study.toml", "--yes"))
     old = net.json("north", "stats", "count", "--spend", "60%")["id"]
+    asyncio.run(site.same_head())
     net.lose("west")
     site.stop()
     Folder(site.folder("east")).votes.unlink()
@@ -242,6 +243,7 @@ def test_a_private_study_goes_on_with_what_it_had_left_and_a_restored_founder(fo
     assert "at most" in tools.raised("--dir", site.folder("north"), *count, "50%")
     net.run("north", *count, "30%", "--out", root / "new.html")
     net.run("north", "stats", "show", old, "--out", root / "old.html")
+    site.wait_for_blocks()
     assert net.json("east", "study", "show", amendment)["privacy"]["remaining_share"] == pytest.approx(0.1, abs=1e-3)
     for page in ("new.html", "old.html"):
         assert net.json("east", "verify", root / page, "--genesis", site.folder("east") / "genesis.json")["holds"]

@@ -609,7 +609,7 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
         site.stop()
 
     assert json.loads(found)["value"]["rows"] == 160
-    assert statuses["budapest"]["head_digest"] in lepton("--dir", network / "budapest", "chain", "verify")
+    site.assert_verifies("budapest", statuses["budapest"])
     assert statuses["budapest"]["head_digest"] != HEADS[release]
     tools.assert_clean(site.logs())
 

@@ -352,7 +352,7 @@ async def upgrade_the_laggard(network: MixedNetwork) -> None:
     await network.install(LAGGARD)
     after = await network.site.same_head()
     assert after[LAGGARD]["unfit_because"] is None
-    assert after[LAGGARD]["head_digest"] in await network.lepton(LAGGARD, "chain", "verify")
+    await asyncio.to_thread(network.site.assert_verifies, LAGGARD, after[LAGGARD])
 
 
 async def add_data_set(network: MixedNetwork, org: str, name: str, rows: Path) -> None:

@@ -124,8 +124,8 @@ def test_four_hospitals_train_together_and_nothing_is_left_running(spawn, tmp_pa
     assert len(processes) > 4, "four daemons, and learners beside them"
     assert tools.alive(processes) == []
     assert site.daemons() == []
-    verified = [tools.lepton_json("--dir", site.folder(org), "chain", "verify") for org in ORGS[:2]]
-    assert [found["head_digest"] for found in verified] == [figures["head_digest"]] * 2
+    for org in ORGS[:2]:
+        site.assert_verifies(org, figures)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["net", "out.json", "spawn.log"]
     tools.assert_clean(site.logs())
 

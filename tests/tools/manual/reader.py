@@ -15,12 +15,11 @@ import shlex
 import subprocess
 import sys
 import time
-from contextlib import suppress
 from pathlib import Path
 
 from node.app.admin.daemon_status import daemon_info
-from node.edge.rpc import DaemonUnreachable, OperatorClient
 from node.edge.rpc.shapes import Status
+from tests.tools.heights import admitted_statuses, running_statuses, until_caught_up
 from tests.tools.manual.transcript import Transcript
 
 BLOCK = re.compile(r"^```(\w+) (?:run|file=(\S+))\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -67,6 +66,7 @@ class Reader:
         words, _, _ = line.partition("#")
         for shown, real in self._ids.items():
             words = re.sub(rf"\b{shown}\b", real, words)
+        asyncio.run(until_caught_up(self._folders()))
         output = self._run(words.strip())
         if named := NAMED.search(line):
             made = MOTION.findall(output) or MADE.findall(output)
@@ -121,7 +121,7 @@ class Reader:
         expanded = subprocess.check_output(["bash", "-c", rf"printf '%s\n' {command}"], cwd=self._site.root, text=True)
         self._site.launch_command(org, expanded.splitlines()[1:], self._site.root / log)
         wait_s = time.monotonic() + WAIT_S_MAX
-        while not asyncio.run(_statuses([self._site.folder(org)])):
+        while not asyncio.run(running_statuses([self._site.folder(org)])):
             assert self._site.pid(org) is not None, f"{command}\n{(self._site.root / log).read_text()}"
             assert time.monotonic() < wait_s, f"{command} has not started"
             time.sleep(0.05)
@@ -134,35 +134,24 @@ class Reader:
     async def _until_settled(self) -> None:
         """A person types slowly enough for each running daemon to become a member, and to get the last block."""
         await self._until_linked()
-        folders = [settings.parent for settings in self._site.root.glob("**/node.toml")]
+        folders = self._folders()
         async with asyncio.timeout(WAIT_S_MAX):
-            height = max((height for height, _ in await _states(folders)), default=0)
-            while True:
-                states = await _states(folders)
-                if all(own >= height and members == len(states) for own, members in states):
-                    return
+            while not _are_all_members(await admitted_statuses(folders)):  # noqa: ASYNC110 daemons give no event
                 await asyncio.sleep(0.05)
+        await until_caught_up(folders)
+
+    def _folders(self) -> list[Path]:
+        """The members' folders, including those of a practice network."""
+        root = self._site.root
+        return [settings.parent for settings in (*root.glob("*/node.toml"), *root.glob("*/*/node.toml"))]
 
 
-async def _states(folders: list[Path]) -> list[tuple[int, int]]:
-    """For each running daemon that is admitted, its height and how many members it has reached, including itself."""
-    statuses = await _statuses(folders)
-    admitted = {org for status in statuses if status["roster"] for org in status["roster"]["orgs"]}
-    states = []
+def _are_all_members(statuses: list[Status]) -> bool:
+    """Whether each of these daemons has reached all of them, and counts them as members."""
     for status in statuses:
-        if status["org"] in admitted:
-            daemon = daemon_info(dict(status))
-            reached = {peer.org for peer in daemon.peers if peer.connected} | {status["org"]}
-            members = daemon.agreement.members if daemon.agreement else ()
-            states.append((status["height"], len(reached & set(members))))
-    return states
-
-
-async def _statuses(folders: list[Path]) -> list[Status]:
-    """Those of the daemons that answer."""
-    statuses = []
-    for folder in folders:
-        async with OperatorClient(folder) as client:
-            with suppress(DaemonUnreachable):
-                statuses.append(await client.status())
-    return statuses
+        daemon = daemon_info(dict(status))
+        reached = {peer.org for peer in daemon.peers if peer.connected} | {status["org"]}
+        members = daemon.agreement.members if daemon.agreement else ()
+        if len(reached & set(members)) != len(statuses):
+            return False
+    return True
