@@ -44,7 +44,7 @@ _CATEGORIES = (9, 16, 7, 15, 6, 5, 2, 42)
 
 
 async def measure_vault_commands(root: Path, rows: int, seed: int) -> list[Metric]:
-    """`data exclude` of a hundred patients, and `data join` of the patients with one visit each."""
+    """`data exclude` of a hundred patients, and `data join` of the others with one visit each."""
     cluster = ProcessCluster(root, _ORGS)
     try:
         await asyncio.to_thread(_write_vault_tables, root, rows, seed)
@@ -87,7 +87,8 @@ def _write_vault_tables(root: Path, rows: int, seed: int) -> None:
     patients = csv.read_csv(write_patients(root / "patients.csv", rows, seed))
     visits = patients.select(["patient_id", "admitted", "lab_0", "note"])
     visits = visits.rename_columns(["patient_id", "visited", "visit_lab", "visit_note"])
-    csv.write_csv(visits.take(np.random.default_rng(seed).permutation(rows)), root / "visits.csv")
+    order = np.random.default_rng(seed).permutation(rows)
+    csv.write_csv(visits.take(order[order >= _EXCLUDED_IDS]), root / "visits.csv")
     (root / "ids.txt").write_text("\n".join(patients["patient_id"][:_EXCLUDED_IDS].to_pylist()))
 
 
@@ -95,11 +96,14 @@ def _vault_commands(root: Path) -> list[Metric]:
     def data(*words: str) -> Cost:
         return run_lepton(root, "data", *words, "--yes", member=_ORGS[0])
 
-    for name in ("patients", "visits"):
+    def add(name: str) -> None:
         data("add", f"{name}.csv", "--name", name, "--label", name, "--purpose", "research")
-    # After the join, the exclusion would also rebuild that.
+
+    add("patients")
+    # Any later, the exclusion would also pause the visits and rebuild the join.
     excluded = data("exclude", "patients", "--column", "patient_id", "--ids", "ids.txt")
     exclusion = _over_pandas(root, "exclude_over_pandas", excluded)
+    add("visits")
     joined = data("join", "patients", "visits", "--on", "patient_id", "--name", "cohort")
     return [exclusion, _over_pandas(root, "join_over_pandas", joined)]
 
