@@ -69,7 +69,8 @@ def cached_batches(source: TableSource, key: Hashable, read: Callable[[], Iterat
         return read()
     key = _full_key(source, key)
     if key in cache.values:
-        return iter(cache.values[key])
+        kept: list[Batch] = cache.values[key]
+        return iter(kept)
     return _keeping(cache, key, read())
 
 
