@@ -92,7 +92,7 @@ class Watchdog:
                 wait.progress = progress
         stalled = set(self.stalls())
         for part in sorted(stalled - self._logged):
-            log.error("no progress", part=part)
+            log.warning("no progress", part=part)
         for part in sorted(self._logged - stalled):
             log.info("progress has resumed", part=part)
         self._logged = stalled
