@@ -83,6 +83,8 @@ def _options() -> argparse.Namespace:
     if options.rate <= 0 or options.minutes <= 0:
         parser.error("--rate and --minutes must be above 0")
     options.faults = [FaultKind[name.upper().replace("-", "_")] for name in options.faults]
+    if FaultKind.HUNG_DISK in options.faults and options.membership is None and shutil.which("strace") is None:
+        parser.error("the fault hung-disk needs strace: install it, or name the other faults with --faults")
     return options
 
 

@@ -2,9 +2,12 @@
 
 The full disk is the process's own limit for the size of files (RLIMIT_FSIZE), set to nothing while it runs: every write
 that makes a file longer fails, as on a full disk, without privileges and without harm to anybody else.
+The hung disk is strace, which delays every sync of the daemon. It lasts until `status` and `doctor` have named it.
 """
 
 import asyncio
+import json
+import os
 import resource
 import sys
 from dataclasses import dataclass, field
@@ -16,6 +19,7 @@ from node.app.folder.settings import Folder
 from node.app.practice.processes import ClusterError, ProcessCluster, wipe
 from node.base.types import OrgId
 from node.edge.rpc import OperatorError
+from node.edge.rpc.types import PROGRESS_AREA
 from tests.tools.soak.operators import COMMAND_S_MAX, lepton
 from tests.tools.soak.plan import Episode, FaultKind
 from tests.tools.soak.wires import Wires
@@ -24,6 +28,9 @@ RECOVERED_S_MAX = 120.0
 """For the restart, the links, catching up and one block more, on a machine with other work."""
 GIVES_UP_S_MAX = 30.0
 """A daemon whose disk is full ends within this."""
+NOTICES_S_MAX = 120.0
+"""A daemon whose disk hangs says so within this."""
+HANG_SYNCS = ("-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:delay_enter=600s")
 POLL_S = 0.1
 DISK_FULL_CODE = 1
 KEYS = ("node", "tls", "data")
@@ -64,6 +71,9 @@ class Faults:
                     self.cluster.pause(org)
             case FaultKind.DISK_FULL:
                 await asyncio.gather(*(self._fill(org) for org in episode.orgs))
+            case FaultKind.HUNG_DISK:
+                for org in episode.orgs:
+                    await self._hang(org)
             case FaultKind.CUT:
                 self.wires.cut(*episode.orgs)
             case FaultKind.RESET:
@@ -114,6 +124,25 @@ class Faults:
             await asyncio.sleep(POLL_S)
         if code != DISK_FULL_CODE:
             self.errors.append(f"{org} ended with {code} when its disk was full, not with {DISK_FULL_CODE}")
+
+    async def _hang(self, org: OrgId) -> None:
+        """No sync of the daemon returns: its status and its doctor must name that cause."""
+        pid = str(self.cluster.pid(org))
+        tracer = await asyncio.create_subprocess_exec("strace", "-f", "-qq", "-o", os.devnull, "-p", pid, *HANG_SYNCS)
+        try:
+            await self.cluster.until(
+                lambda statuses: bool(statuses[org]["problems"][PROGRESS_AREA]) and not statuses[org]["votes"],
+                f"the status of {org} to name its hung disk",
+                NOTICES_S_MAX,
+                [org],
+            )
+            said = await lepton(self.cluster.folder(org), "doctor", "--json")
+            if PROGRESS_AREA not in {finding["area"] for finding in json.loads(said.out)["findings"]}:
+                self.errors.append(f"the doctor of {org} did not name its hung disk")
+        finally:
+            if tracer.returncode is None:
+                tracer.terminate()
+            await tracer.wait()
 
     async def _recovered(self, episode: Episode) -> None:
         """Everybody is linked, and above the height that the highest had when the fault ended."""

@@ -14,6 +14,7 @@ class FaultKind(enum.Enum):
     KILL = "kill -9"
     STOP = "SIGSTOP"
     DISK_FULL = "disk full"
+    HUNG_DISK = "disk hangs"
     CUT = "link cut"
     RESET = "link reset"
     SLOW = "link slow"
