@@ -2,6 +2,7 @@
 
 import csv
 import json
+from contextlib import AsyncExitStack, aclosing
 
 import pytest
 
@@ -10,20 +11,27 @@ from node.app.consent.datasets.fetched import end_of
 from node.app.consent.entries import declines
 from node.app.documents.auditfile import audit_in, audit_text, check_readable, own_uses, readable_audit
 from node.app.text.timestamps import iso
-from node.base.ports import Writes
-from node.core.permits import Kind, Name, Stop
+from node.base.codec import encode
+from node.base.ports import BulkRefused, Writes
+from node.core.permits import Kind, Name, Refusal, Stop
 from node.edge.rpc.actor import Actor, acting_as
+from node.edge.vault.chunks import CHUNK_BYTES
+from node.engine.exchange.requests import ask_for
+from node.engine.transfer.requests import ChunksRequest, Fetching
 from node.ledger.audit import verify_audit
-from node.ledger.contracts import access, rules, training
+from node.ledger.contracts import access, membership, rules, training
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.system import head
+from node.testing.cluster import Cluster
 from tests.members.test_joins import ON, PERSONS, approve_cohort
+from tests.members.test_membership import pass_motion
 from tests.members.test_opt_out import owner
 from tests.members.test_privacy_budgets import RECIPE, ROWS
 from tests.members.test_stop_remains import add_cohort, command, fields, is_granted, joined
 from tests.members.test_web import dashboard
 from tests.tools import forged_sharing
+from tests.tools.forged_sharing import HOUR_MS
 from tests.tools.linkage_members import BANK, INSURER, id_of, linkers
 from tests.tools.proposals import proposal
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
@@ -100,6 +108,41 @@ async def test_daemon_revokes_a_revived_grant_without_the_private_reason(tmp_pat
         assert await revocation(net.cluster, id_, "north") == declines.ENDED
         await net.forger.reset(before, *forged_sharing.SHARING)
         assert await revocation(net.cluster, id_, "north") == declines.ENDED
+
+
+async def half_served(stack, cluster, org, fetch):
+    """The owner's response to a member's request for two chunks, of which it has sent the first."""
+    request = encode(ask_for(ChunksRequest(Fetching(bytes.fromhex(fetch)), 0, 2), wait_ms=0))
+    response = await stack.enter_async_context(aclosing(cluster["m1"].up.exchange.serve(org, request)))
+    await anext(response)
+    return response
+
+
+async def test_suspension_local_stop_and_end_date_each_hold_from_the_next_chunk(tmp_path):
+    async with Cluster(4, network="memory") as cluster, AsyncExitStack() as stack:
+        await add_rows(cluster, "m1/rows", "note\n" + f"{'x' * 999}\n" * (CHUNK_BYTES // 900), tmp_path)
+        terms = access.GrantTerms((Operation.DOWNLOAD,), ends_ms=cluster.clock.now().wall_ms + HOUR_MS)
+        await say(cluster, "m1", "access", "grant-terms", access.GrantOnTerms(await ask(cluster, "rows"), terms))
+        stopped_id, _ = [await grant(cluster, "m1/rows", org, Operation.DOWNLOAD) for org in ("m3", "m4")]
+        fetches = {org: (await fetched(cluster[org], "m1/rows"))["fetch"] for org in ("m2", "m3", "m4")}
+        spared, dated, stopped, suspended = [
+            await half_served(stack, cluster, org, fetches[org]) for org in ("m2", *fetches)
+        ]
+
+        await pass_motion(cluster, membership.Suspend("m4"))
+        await cluster.until(lambda: not membership.may_connect(view(cluster["m1"].up.store.state, "membership"), "m4"))
+        with pytest.raises(BulkRefused, match="m4 is not a member"):
+            await anext(suspended)
+
+        cluster["m1"].up.journal.append(Stop(Name.of(Kind.GRANT, stopped_id), "private"))
+        # If the check has to wait for the data set's status, the daemon's revocation may come first.
+        with pytest.raises(BulkRefused, match=f"{Refusal.STOPPED.value}|has revoked the grant"):
+            await anext(stopped)
+
+        assert len(await anext(spared)) > 0
+        cluster.clock.ahead_ms = 2 * HOUR_MS
+        with pytest.raises(BulkRefused, match="expired"):
+            await anext(dated)
 
 
 @pytest.mark.tier("release")
