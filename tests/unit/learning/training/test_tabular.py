@@ -105,6 +105,18 @@ def test_lookup_has_the_outputs_and_gradients_of_the_product_with_all_bins(low, 
     assert torch.equal(gradients[0][0] == 0, gradients[1][0] == 0)
 
 
+@pytest.mark.parametrize("value", [np.nan, np.inf, -np.inf, 1e30])
+def test_an_extreme_value_changes_only_its_own_row_in_a_lookup(value):
+    preprocessing = unscaled(NUMBER, bins=LOOKUP_BINS_MIN)
+    generator = torch.Generator().manual_seed(0)
+    network = load(preprocessing, torch.randn(preprocessing.length, generator=generator).numpy().tobytes()).double()
+    encode, layer = network.embedding, network.layers[0]
+    inputs = torch.randn(10, preprocessing.width, generator=generator, dtype=torch.float64)
+    inputs[3, 0] = value
+
+    torch.testing.assert_close(encode.look_up(layer, inputs), layer(encode(inputs)), equal_nan=True)
+
+
 def test_predictions_of_a_large_batch_equal_those_of_single_rows():
     preprocessing = unscaled(NUMBER, bins=LOOKUP_BINS_MIN)
     rng = np.random.default_rng(0)
