@@ -235,7 +235,6 @@ def named_pooled_layers(preprocessing: Preprocessing) -> dict[str, NormLayer]:
     return layers
 
 
-@lru_cache(maxsize=4)
 def pools_progress(preprocessing_json: bytes) -> bool:
     """Whether updates say how far the pooled layers have moved. Raises `LearnerError`."""
     start = read_preprocessing(preprocessing_json).recipe.start

@@ -16,7 +16,6 @@ import math
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -80,7 +79,6 @@ def prepared_model(
     return PreparedModel(write_preprocessing(preprocessing), preprocessing.length, initial, notes)
 
 
-@lru_cache(maxsize=4)
 def recipe_in(preprocessing: bytes) -> Recipe:
     """Return the recipe in an encoded preprocessing. Raises `LearnerError`."""
     return read_preprocessing(preprocessing).recipe
