@@ -305,7 +305,10 @@ PARTS: Mapping[str, Benchmark] = {
         ("tree_memory_over_table",), lambda place: measure_tree_memory(place.root), on_request=True
     ),
     "trees-job": Benchmark(
-        ("tree_job_over_xgboost",), lambda place: measure_job(place.root, place.seed), on_request=True
+        ("tree_job_over_xgboost",),
+        lambda place: measure_job(place.root, place.count, place.seed),
+        PATIENTS,
+        on_request=True,
     ),
     **{
         f"consortium-regression-{members}": _consortium(

@@ -10,7 +10,7 @@ the final model, over one byte per cell. Five of the columns are open categorica
 out.
 
 `tree_job_over_xgboost`: the CPU time of a whole drafted job on four daemons, with its commands and workers, over that
-of centralized XGBoost. Both stop early, and train on 100,000 rows of the table in `whole_tables`, which `--seed` draws.
+of centralized XGBoost. Both stop early, and train on 100,000 rows (`--count`) of the table in `whole_tables`.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ from node.learning.trees.site import Site
 from node.learning.trees.table import table_of
 from node.learning.worker.learner import ProcessLearner
 from tests.bench.metrics import Metric, peak_bytes, ratio, reset_peak
-from tests.bench.whole_tables import PATIENTS, centralized, over_centralized, whole_job, write_patients
+from tests.bench.whole_tables import centralized, over_centralized, whole_job, write_patients
 from tests.tools import reference_packages
 
 ROWS = 1_000_000
@@ -118,10 +118,10 @@ async def measure_tree_memory(root: Path) -> list[Metric]:
     return [ratio("tree_memory_over_table", gain, ROWS * len(NAMES), raw)]
 
 
-async def measure_job(root: Path, seed: int) -> list[Metric]:
+async def measure_job(root: Path, rows: int, seed: int) -> list[Metric]:
     """`tree_job_over_xgboost`. Raises `ClusterError`."""
-    own = await whole_job(root, PATIENTS, seed, "--model", "trees")
-    table = await asyncio.to_thread(write_patients, root / "patients.csv", PATIENTS, seed)
+    own = await whole_job(root, rows, seed, "--model", "trees")
+    table = await asyncio.to_thread(write_patients, root / "patients.csv", rows, seed)
     baseline = await asyncio.to_thread(centralized, table, seed, CENTRALIZED, "trees")
     return [over_centralized("tree_job_over_xgboost", own, baseline)]
 
