@@ -48,11 +48,8 @@ async def test_an_engine_runs_the_current_task_program(tmp_path, compute):
 )
 def test_released_tensors_give_the_released_outputs(monkeypatch, tmp_path, name, shape, tensors, logits):
     monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
-    model = (
-        variables_of(SimpleNamespace(model=released_training(name), seed=0))["build_model"]({"inputs": 3, "outputs": 2})
-        .double()
-        .eval()
-    )
+    recipe = SimpleNamespace(model=released_training(name), seed=0, family=SimpleNamespace(is_resident=False))
+    model = variables_of(recipe)["build_model"]({"inputs": 3, "outputs": 2}).double().eval()
     with torch.no_grad():
         for parameter in model.parameters():
             parameter.copy_(_wave(parameter.shape))
