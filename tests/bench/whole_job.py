@@ -4,6 +4,8 @@ Four sites train the same model with FedAvg, each for one epoch a round, on 1,00
 run in their deployed form with TLS on loopback: Lepton's practice network, and NVFlare's proof-of-concept deployment,
 which exchanges tensors. Only Lepton has masks, a sandbox, and approvals with a trial run.
 
+Both end with a `.pt` file. Lepton's export imports PyTorch to write it, which a `.safetensors` file would not need.
+
 They take turns, in a network namespace of their own, because NVFlare listens on fixed ports of every interface. The
 CPU times are the whole machine's, so keep it idle. Both models' test losses are among the raw numbers.
 """

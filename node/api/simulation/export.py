@@ -58,7 +58,7 @@ def export(job: Job, model: bytes, number: int, first: SimulatedSite, out: Path,
 
 
 def _in_worker(job: Job, model: bytes, number: int, first: SimulatedSite, target: Feature) -> bytes:
-    from node.learning.export.torch_format import to_torch_format
+    from node.learning.training.state_file import to_torch_format
 
     local = read_local(first.models, job.spec, number) if job.spec.family.is_resident else None
     # A script must run only if its state dict has more than the averaged and the local tensors.

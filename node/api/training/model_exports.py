@@ -151,12 +151,16 @@ def _checked_layers(content: Buffer, local: bytes | None) -> list[str]:
 
 
 def _write_state(session: Session, path: Path, content: Buffer, findings: list[str], state: bytes, out: Path) -> None:
-    from node.learning.export.torch_format import to_torch_format
     from node.learning.export.totals import export_totals
 
     for finding in findings:
         session.say(finding)
-    _write(out, state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
+    if out.suffix.lower() != ".safetensors":
+        # Imported here, because only this format needs torch.
+        from node.learning.training.state_file import to_torch_format
+
+        state = to_torch_format(state)
+    _write(out, state)
     for line in export_totals(content, out):
         session.say(line)
     _say_history(session, path)

@@ -1,16 +1,22 @@
 """Passes a state dict out of a program's process, without a pickle."""
 
+import io
 import json
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 import safetensors.torch
 import torch
 
+from node.base.documents import read_object
+from node.base.ml.ports import LearnerError
 from node.base.sandbox.framing import BODY_BYTES_MAX
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import format_names
-from node.learning.training.tensor_file import EXTRA_STATE_KEY, STATE_METADATA
+from node.learning.training.tensor_file import STATE_METADATA, metadata_of
+
+_EXTRA: Final = "extra_state"
+"""The key in the safetensors metadata whose JSON has the entries that are not tensors."""
 
 
 def require_exportable(state: Mapping[str, Any], model_bytes: int) -> None:
@@ -41,9 +47,24 @@ def encode_state(state: Mapping[str, Any]) -> bytes:
             is_shared = storage.data_ptr() in storages or storage.nbytes() != value.nbytes
             tensors[name] = (value.clone() if is_shared else value).cpu().contiguous()
             storages.add(storage.data_ptr())
-    metadata = STATE_METADATA | ({EXTRA_STATE_KEY: json.dumps(extra)} if extra else {})
+    metadata = STATE_METADATA | ({_EXTRA: json.dumps(extra)} if extra else {})
     content: bytes = safetensors.torch.save(tensors, metadata)
     return content
+
+
+def to_torch_format(content: bytes) -> bytes:
+    """Convert the result of `encode_state` to the format of `torch.save`. Raises `LearnerError`.
+
+    That format is a pickle, so it must be written outside the program's process, which could put code into it.
+    """
+    try:
+        tensors = safetensors.torch.load(content)
+        extra = read_object(metadata_of(content).get(_EXTRA, "{}").encode())
+    except (safetensors.SafetensorError, KeyError, RuntimeError, ValueError) as error:
+        raise LearnerError(f"The program's process sent an invalid state dict: {error!s:.200}.") from error
+    file = io.BytesIO()
+    torch.save(dict(sorted((extra | tensors).items())), file)
+    return file.getvalue()
 
 
 def _is_json(value: Any) -> bool:

@@ -16,8 +16,6 @@ from node.base.buffers.views import Buffer, Gathered
 from node.base.documents import read_object
 from node.learning.spec.modelfile import Floats32
 
-EXTRA_STATE_KEY: Final = "extra_state"
-"""The key in the metadata whose JSON has the entries of a state dict that are not tensors."""
 STATE_METADATA: Final = {"format": "pt"}
 """Transformers refuses a file without it."""
 _LENGTH_BYTES: Final = 8

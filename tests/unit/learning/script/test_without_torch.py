@@ -4,6 +4,7 @@ import subprocess
 import sys
 
 import pytest
+import safetensors.torch
 import torch
 
 from node.base.gpus import may_have_gpu
@@ -19,16 +20,16 @@ MODULES = (
     "node.api.training.script_exports",
     "node.learning.backends.scripts",
     "node.learning.backends.trained_export",
-    "node.learning.export.torch_format",
     "node.learning.worker.process",
 )
 JOB = """
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
+from node.api.training.model_exports import _write_state
 from node.app.authoring.drafts.script import draft_script
 from node.app.authoring.files.jobfile import terms_from_file
-from node.learning.export.torch_format import to_torch_format
 from node.learning.program.start_recipe import with_start
 from node.learning.script.program import stop
 from node.learning.spec.job import JobSpec
@@ -61,7 +62,8 @@ ask(messages.FinishRequest(), plan.preprocessing, trained)
 stop()
 model = write_model(plan.preprocessing, trained)
 (state,) = ask(messages.ExportRequest(target="STATE_DICT"), plan.preprocessing, model, data=None)
-(root / "model.pt").write_bytes(to_torch_format(state))
+(root / "trained").write_bytes(model)
+_write_state(Mock(), root / "trained", model, [], state, root / "model.safetensors")
 """
 
 
@@ -79,7 +81,7 @@ def test_a_script_is_drafted_proposed_approved_trained_and_exported_without_torc
 
     subprocess.run([sys.executable, "-c", NO_TORCH + JOB], cwd=tmp_path, check=True)
 
-    exported = torch.load(tmp_path / "model.pt")
+    exported = safetensors.torch.load_file(tmp_path / "model.safetensors")
     new_model().load_state_dict(exported)
     torch.testing.assert_close(exported, torch.load(tmp_path / "outputs/after-0.pt"), rtol=1e-6, atol=0)
 

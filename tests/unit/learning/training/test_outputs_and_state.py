@@ -12,7 +12,6 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.evaluation.scoring import report_on
 from node.learning.export.state_dict import write_state_dict
-from node.learning.export.torch_format import to_torch_format
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import pooled_layers, write_preprocessing
 from node.learning.spec.statistics import Scaling
@@ -20,6 +19,7 @@ from node.learning.training.flat_vector import dump
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import load
 from node.learning.training.start_model import with_start_file
+from node.learning.training.state_file import to_torch_format
 from tests.unit.learning.training.test_versions import _process_for_programs, recipe  # noqa: F401
 
 

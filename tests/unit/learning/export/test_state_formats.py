@@ -1,7 +1,6 @@
-"""PyTorch reads what Lepton writes without it."""
+"""An exported state dict has the types and values that PyTorch would give it."""
 
 import io
-import zipfile
 
 import numpy as np
 import pytest
@@ -9,10 +8,9 @@ import safetensors.torch
 import torch
 
 from node.base.ml.ports import LearnerError
-from node.learning.export.torch_format import to_torch_format
 from node.learning.script.export.state_dict import stored_state_dict
 from node.learning.script.layout import Layout
-from node.learning.training.state_file import encode_state
+from node.learning.training.state_file import encode_state, to_torch_format
 
 DTYPES = (
     "float64 float32 float16 bfloat16 int64 int32 int16 int8 uint8 bool complex64 uint64 uint32 uint16 "
@@ -25,44 +23,21 @@ def bits(value):
     return value.dtype, value.shape, value.stride(), value.reshape(-1).view(torch.uint8).tolist()
 
 
-@pytest.mark.parametrize("mmap", [False, True])
-def test_torch_loads_every_type_and_shape(tmp_path, mmap):
+def test_torch_loads_every_type_and_shape():
     state = {
         f"{dtype}.é{index}": torch.arange(1, int(np.prod(shape)) + 1).to(getattr(torch, dtype)).reshape(shape)
         for dtype in DTYPES.split()
         for index, shape in enumerate(SHAPES)
     }
     extra = {"name": "x", "again": ["x", 1.5, None, True, {"name": 2**70}]}
-    (tmp_path / "model.pt").write_bytes(to_torch_format(encode_state(state | {"_extra_state": extra})))
+    file = to_torch_format(encode_state(state | {"_extra_state": extra}))
 
-    loaded = torch.load(tmp_path / "model.pt", weights_only=True, mmap=mmap)
+    loaded = torch.load(io.BytesIO(file), weights_only=True)
 
     assert loaded.pop("_extra_state") == extra
     assert list(loaded) == sorted(state)
     assert {name: bits(value) for name, value in loaded.items()} == {name: bits(value) for name, value in state.items()}
-    assert all(value.data_ptr() % 64 == 0 for value in loaded.values())
     assert not any(value.requires_grad for value in loaded.values())
-
-
-def test_records_with_zip64_headers_load_and_are_aligned(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.learning.export.torch_format._ZIP64_BYTES_MIN", 0)
-    (tmp_path / "model.pt").write_bytes(to_torch_format(encode_state({"weight": torch.arange(3.0)})))
-
-    weight = torch.load(tmp_path / "model.pt", mmap=True)["weight"]
-
-    assert weight.tolist() == [0, 1, 2]
-    assert weight.data_ptr() % 64 == 0
-
-
-def test_a_name_cannot_add_code_or_records():
-    name = "\ncos\nsystem\n../x"
-
-    file = to_torch_format(encode_state({name: torch.ones(1)}))
-
-    assert list(torch.load(io.BytesIO(file), weights_only=True)) == [name]
-    assert zipfile.ZipFile(io.BytesIO(file)).namelist() == [
-        f"archive/{record}" for record in ("data.pkl", "byteorder", "data/0", "version")
-    ]
 
 
 @pytest.mark.parametrize(
