@@ -95,7 +95,8 @@ def measure(
 
     `progress` receives a description, the number of finished baselines and their total. `say` prints a warning.
     """
-    if not scenario.has_baselines:
+    # A script trains only in its own loop, which has one member's data.
+    if not scenario.has_baselines or scenario.spec.family.is_resident:
         return None
     if any(share.held_out is None for share in shares):
         say("No baselines: each member's data must be a table, or a folder with train/ and test/ and no links.")

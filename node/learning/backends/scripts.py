@@ -107,8 +107,12 @@ class ScriptBackend(Backend[ScriptData]):
         return site.sums.collect(site.launch, totals)
 
     def check(self, recipe: Recipe, rows: Rows | StreamedRows) -> None:
-        if recipe.privacy is not None:
-            _script_of(recipe).check_private()
+        if recipe.privacy is None:
+            return
+        # The program's own `load_data` could have started the script without the job's privacy, or not at all.
+        if not site.is_private:
+            raise ScriptError(NO_SCRIPT)
+        _script_of(recipe).check_private()
 
     def summarize(
         self, recipe_json: bytes, source: Source, read: Callable[[], Rows | StreamedRows], *, finds_codes: bool
@@ -185,7 +189,8 @@ class ScriptBackend(Backend[ScriptData]):
 
     def dry_run(self, job: LocalJob, test: Rows, max_update: float | None, published_rows: int) -> DryRun:
         ((rows, _),) = job.splits
-        preprocessing, initial = trial_model(job, local_scaling(job.recipe, [rows]), published_rows)
+        scaling = local_scaling(job.recipe, [rows], is_protected=True)
+        preprocessing, initial = trial_model(job, scaling, published_rows)
         train = partial(_train_rounds, _data_of(preprocessing, rows), initial, job.rounds)
 
         def evaluate(parameters: bytes) -> Evaluation:
@@ -258,7 +263,7 @@ class ScriptBackend(Backend[ScriptData]):
 def _script_of(recipe: Recipe) -> ScriptProgram:
     """Only this class is called, so a program's own `train` cannot pass for a script and skip the private loop."""
     script = variables_of(recipe).get("script")
-    if not isinstance(script, ScriptProgram):
+    if type(script) is not ScriptProgram:
         raise ScriptError(NO_SCRIPT)
     return script
 

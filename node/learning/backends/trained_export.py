@@ -98,7 +98,11 @@ def _decoded(preprocessing: Preprocessing, parameters: Buffer) -> dict[str, Floa
 
 def _has_learned(tensor: RawTensor) -> bool:
     """A buffer of zeros, such as BART's `final_logits_bias`, has learned nothing."""
-    return tensor.dtype.startswith(("F", "BF")) and bool(np.frombuffer(tensor.data, np.uint8).any())
+    if not tensor.dtype.startswith(("F", "BF")) or not tensor.item_bytes:
+        return False
+    bits = np.frombuffer(tensor.data, f"<u{tensor.item_bytes}")
+    # The shift drops the sign, because -0.0 is zero too.
+    return bool((bits << 1).any())
 
 
 def _encode(tensors: dict[str, RawTensor]) -> bytes:

@@ -14,7 +14,7 @@ from node.learning.program.loader import config_of, program_function, wrap_progr
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import OWN_COUNTS_NOTE
 
-NO_SCRIPT: Final = "The job has the settings of a training script, but its program runs none. Draft the job again."
+NO_SCRIPT: Final = "The job has the settings of a script, but its program runs no training script. Draft the job again."
 _opened: set[Path] = set()
 """The data that a program has opened. It may have cached that, and need not open it again."""
 

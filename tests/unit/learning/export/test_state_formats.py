@@ -8,9 +8,11 @@ import safetensors.torch
 import torch
 
 from node.base.ml.ports import LearnerError
+from node.learning.backends.trained_export import _has_learned
 from node.learning.script.export.state_dict import stored_state_dict
 from node.learning.script.layout import Layout
 from node.learning.training.state_file import encode_state, to_torch_format
+from node.learning.training.tensor_file import read_raw
 
 DTYPES = (
     "float64 float32 float16 bfloat16 int64 int32 int16 int8 uint8 bool complex64 uint64 uint32 uint16 "
@@ -64,3 +66,13 @@ def test_a_scripts_tensors_are_rounded_to_their_type_as_torch_does(dtype):
     expected = {name: torch.from_numpy(array).to(getattr(torch, dtype)) for name, array in averaged.items()}
     expected |= own | {"tied": expected["weight"], "num_batches_tracked": torch.tensor(0)}
     torch.testing.assert_close(state, expected, rtol=0, atol=0)
+
+
+@pytest.mark.parametrize("dtype", [torch.bfloat16, torch.float16, torch.float32, torch.float64, torch.int64])
+@pytest.mark.parametrize("values", [[], [0.0, -0.0], [0.0, -2.0], [2.0**-24]])
+def test_only_a_float_tensor_that_is_not_zero_is_missed_in_an_adapter(dtype, values):
+    value = torch.tensor(values).to(dtype)
+
+    (tensor,) = read_raw(encode_state({"bias": value})).values()
+
+    assert _has_learned(tensor) is (value.is_floating_point() and bool(value.any()))

@@ -1,14 +1,21 @@
 """The worker's side of a script: what it takes from the job's settings, and what it exports."""
 
+import json
+
 import numpy as np
 import pytest
 import safetensors.torch
 import torch
 
+from node.base.ml.ports import LearnerError
+from node.base.sandbox.bundle import pack
+from node.learning.backends import scripts
+from node.learning.data.examples import read_rows
 from node.learning.script import program
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import Layout
-from node.learning.spec.recipe import DEVICE_VARIABLE
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
 from node.learning.spec.variables import ROUNDS_VARIABLE, WORKERS_VARIABLE
 from tests.members.test_folder_programs import write
 from tests.tools.simulated_kernels import V100, WORKING, install_gpu
@@ -40,6 +47,16 @@ model = torch.nn.ModuleDict({"_orig_mod": torch.nn.Linear(1, 1, bias=False)})
 for epoch in lepton.rounds(model, examples=5):
     model["_orig_mod"].weight.data += [STEPS][epoch]
 """
+IMPOSTOR = """
+from node.learning.data.selection import Placeholders
+from node.learning.script.program import ScriptProgram
+class Own(ScriptProgram):
+    def check_private(self): ...
+script = CLASS(__file__)
+build_model = script.build_model
+def load_data(path, config):
+    return Placeholders(50, 0, 0)
+"""
 CONFIG = {"script": "train.py", "files": {}, "initial_arrays": "initial", "round": 1}
 
 
@@ -55,6 +72,22 @@ def script(tmp_path, monkeypatch):
 
 def new_state():
     return {NAME: np.ones((1, 1), np.float32)}
+
+
+@pytest.mark.parametrize(("kind", "is_started"), [("ScriptProgram", False), ("Own", True)])
+def test_a_private_job_refuses_a_program_that_bypasses_its_script(kind, is_started, script, tmp_path, monkeypatch):
+    monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
+    monkeypatch.setattr(scripts, "site", program.Site(is_private=is_started))
+    source = pack("program.py", {"program.py": IMPOSTOR.replace("CLASS", kind), "model.json": script.layout.encode()})
+    config = {"script": "train.py", "initial_arrays": "initial"}
+    model = {"kind": "program", "source": source, "config": config, "files": {"initial": "0" * 64}}
+    training = {"epochs": 1, "learning_rate": 1.0, "optimiser": "sgd", "batch_rows": None}
+    fields = {"model": model, "seed": 0, "training": training, "privacy": {"epsilon": 4, "rounds": 1}}
+    recipe = JobSpec.parse(json.dumps(fields).encode()).recipe
+    rows = read_rows(recipe, tmp_path, labelled=True)
+
+    with pytest.raises(LearnerError, match="runs no training script"):
+        scripts.BACKEND.check(recipe, rows)
 
 
 def test_an_export_without_the_script_has_the_names_before_compilation(script):
