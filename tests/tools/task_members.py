@@ -13,7 +13,9 @@ from node.base.ports import Writes
 from node.base.types import Digest, OrgId
 from node.base.work import ItemResult, Resources, WorkError
 from node.edge.telemetry import SystemClock
-from node.engine.tasks import Inputs, ReleasePolicy, TaskDependencies, TaskEngine, TaskStore
+from node.engine.tasks import Inputs, TaskStore
+from node.engine.tasks.dependencies import ReleasePolicy, TaskDependencies
+from node.engine.tasks.engine import TaskEngine
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.resources import RESOURCES, Amount, Offer

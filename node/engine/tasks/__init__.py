@@ -1,9 +1,9 @@
-"""Distributed task execution. Start with `engine`."""
+"""Distributed task execution. Start with `engine`.
 
-from node.engine.tasks.dependencies import TaskDependencies
+Commands read the store too, so this module must not import the engine, which they would wait for.
+"""
+
 from node.engine.tasks.documents import Inputs
-from node.engine.tasks.engine import TaskEngine
-from node.engine.tasks.runner import DataSets, ReleasePolicy
 from node.engine.tasks.store import TaskStore
 
-__all__ = ["DataSets", "Inputs", "ReleasePolicy", "TaskDependencies", "TaskEngine", "TaskStore"]
+__all__ = ["Inputs", "TaskStore"]

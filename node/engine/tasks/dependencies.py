@@ -13,6 +13,8 @@ from node.engine.tasks.plain_copies import MemoryFolder
 from node.engine.tasks.runner import DataSets, ReleasePolicy
 from node.ledger.contracts.tasks import Task
 
+__all__ = ["ReleasePolicy", "TaskDependencies"]
+
 Submit = Callable[[str, str, bytes], Awaitable[str]]
 """(contract, method, payload): waits until the transaction is committed, and returns the reason if it was rejected."""
 
