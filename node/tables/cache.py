@@ -12,16 +12,25 @@ from typing import Any, Final, cast
 from node.tables.raw import Batch
 from node.tables.sources import TableSource
 
-BATCHES_BYTES_MAX: Final = 256 << 20
-"""For all tables together. A table that doesn't fit is parsed again in each pass."""
+BYTES_MAX: Final = 256 << 20
+"""For the rows and sheets of all tables together. A table that doesn't fit is parsed again in each pass."""
 
 
 @dataclass(slots=True)
 class _Cache:
     keeps_all_rows: bool
     values: dict[Hashable, Any] = field(default_factory=dict)
-    batches_bytes: int = 0
+    size_bytes: int = 0
     is_closed: bool = False
+
+    def has_room(self, size_bytes: int) -> bool:
+        return not self.is_closed and self.size_bytes + size_bytes <= BYTES_MAX
+
+    def offer(self, key: Hashable, value: object, size_bytes: int) -> None:
+        """Keep the value if there is room."""
+        if self.has_room(size_bytes):
+            self.values[key] = value
+            self.size_bytes += size_bytes
 
 
 _CACHE: Final = ContextVar[_Cache | None]("table_cache", default=None)
@@ -48,8 +57,13 @@ def caching_reads(*, keeps_all_rows: bool = False) -> Iterator[None]:
         cache.values.clear()
 
 
-def cached[T](source: TableSource, key: Hashable, compute: Callable[[], T]) -> T:
-    """The result of `compute`, which may depend only on the source's content and on `key`."""
+def cached[T](
+    source: TableSource, key: Hashable, compute: Callable[[], T], bytes_of: Callable[[T], int] = lambda _value: 0
+) -> T:
+    """The result of `compute`, which may depend only on the source's content and on `key`.
+
+    A result that has cells needs `bytes_of`, which estimates its memory.
+    """
     cache = _current()
     if cache is None or source.identity is None:
         return compute()
@@ -57,8 +71,7 @@ def cached[T](source: TableSource, key: Hashable, compute: Callable[[], T]) -> T
     if key in cache.values:
         return cast(T, cache.values[key])
     value = compute()
-    if not cache.is_closed:
-        cache.values[key] = value
+    cache.offer(key, value, bytes_of(value))
     return value
 
 
@@ -91,10 +104,8 @@ def _keeping(cache: _Cache, key: Hashable, batches: Iterator[Batch]) -> Iterator
         kept.append(batch)
         size_bytes += batch.cells.nbytes + batch.rows.nbytes
         yield batch
-        if cache.batches_bytes + size_bytes > BATCHES_BYTES_MAX:
+        if not cache.has_room(size_bytes):
             kept.clear()
             yield from batches
             return
-    if not cache.is_closed:
-        cache.values[key] = kept
-        cache.batches_bytes += size_bytes
+    cache.offer(key, kept, size_bytes)

@@ -108,7 +108,8 @@ def open_rows(
         if in_memory or _has_variables(source, table):
             scan = scan_table(table, hints, read_as, selected if in_memory else None)
         else:
-            shared = cached(source, ("scan", _unlabelled(read_as)), lambda: scan_table(table, hints, read_as, None))
+            compute = partial(scan_table, table, hints, read_as, None)
+            shared = cached(source, ("scan", _unlabelled(read_as)), compute, Scan.size_bytes)
             # Each reader sets the categories of its own copy.
             scan = replace(shared)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}

@@ -13,15 +13,11 @@ from node.base.messages import Message
 from node.tables.column_hints import ColumnHints
 from node.tables.declared_codes import without_codes
 from node.tables.matcher import Legacy
-from node.tables.notation import (
-    FormatDetector,
-)
+from node.tables.notation import FormatDetector
 from node.tables.raw import Batch, BrokenRow, RawTable
 from node.tables.read_as import ReadAs
 from node.tables.remarks import LAST_ROWS, last_row, last_rows, slice_batch, without_empty_rows
-from node.tables.sum_rows import (
-    SMALL_BYTES_MAX,
-)
+from node.tables.sum_rows import SMALL_BYTES_MAX
 
 
 @dataclass(slots=True)
@@ -57,6 +53,10 @@ class Scan:
             self.small.append(batch)
             if sum(kept.cells.nbytes for kept in self.small) > SMALL_BYTES_MAX:
                 self.small = None
+
+    def size_bytes(self) -> int:
+        """The memory of the rows that are kept to find totals."""
+        return sum(batch.cells.get_total_buffer_size() for batch in (self.tail, *(self.small or ())) if batch)
 
     def take_kept(self) -> Iterator[Batch]:
         while self.kept:

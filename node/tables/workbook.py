@@ -36,7 +36,7 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
     measured: dict[str, tuple[int, int]] = cached(source, ("parts", choice), dict)
     opened = partial(_opened, source, measured, is_legacy=read_as.has_legacy_layout)
     with opened() as archive:
-        scanned = cached(source, ("sheet", choice), lambda: _scan(source, archive, read_as))
+        scanned = cached(source, ("sheet", choice), lambda: _scan(source, archive, read_as), ScannedSheet.size_bytes)
         book, sheet, marks = scanned.book, scanned.sheet, scanned.marks
         if marks.captions and not read_as.has_legacy_layout:
             totals = totals_without_patients(marks, scanned.rows(archive), is_cellwise=read_as.is_cellwise)

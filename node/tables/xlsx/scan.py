@@ -1,7 +1,7 @@
 """Parses a sheet once, for both its marks and its rows, if those fit in memory."""
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -13,7 +13,9 @@ from node.tables.xlsx.marks import Marks, marking
 
 KEPT_BYTES_MAX: Final = 64 << 20
 KEPT_TAGS_MAX: Final = 4_000_000
-"""A cell with a value has at least four tags, and takes about 100 bytes in memory."""
+"""A cell with a value has at least four tags."""
+_CELL_BYTES: Final = 100
+"""The memory of a cell or a shared string, apart from its characters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +32,11 @@ class ScannedSheet:
         if self.kept is None:
             return self.book.rows(archive.elements(self.sheet.part))
         return iter(self.kept)
+
+    def size_bytes(self) -> int:
+        """An estimate of the memory that its rows and the shared strings take."""
+        texts: list[Collection[str]] = [self.book.strings, *(cells.values() for _, cells in self.kept or ())]
+        return sum(_CELL_BYTES * len(own) + sum(map(len, own)) for own in texts)
 
 
 def scan_sheet(archive: Archive, book: Book, sheet: Sheet) -> ScannedSheet:

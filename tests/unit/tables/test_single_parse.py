@@ -6,7 +6,7 @@ import pytest
 
 from node.analytics.data.drafting import draft_plan
 from node.app.authoring.drafts.job import draft_from_rows
-from node.tables import cache, delimited, encoding, file_source, open_rows, parse_read_as
+from node.tables import cache, column_names, delimited, encoding, file_source, open_rows, parse_read_as
 from node.tables.cache import caching_reads
 from node.tables.joins import read_side
 from node.tables.xlsx import scan
@@ -117,7 +117,7 @@ def test_no_rows_outlive_the_command_even_in_a_copy_of_its_context(workbook, par
 def test_a_sheet_too_large_to_keep_is_streamed_with_the_same_result(workbook, parses, monkeypatch):
     expected = read(workbook)
     monkeypatch.setattr(scan, "KEPT_TAGS_MAX", 10)
-    monkeypatch.setattr(cache, "BATCHES_BYTES_MAX", 10)
+    monkeypatch.setattr(cache, "BYTES_MAX", 10)
 
     with caching_reads():
         read(workbook)
@@ -126,6 +126,21 @@ def test_a_sheet_too_large_to_keep_is_streamed_with_the_same_result(workbook, pa
 
     assert streamed == expected
     assert parses
+
+
+def test_the_sheets_of_many_workbooks_share_the_limit_of_the_cache(workbook, parses, monkeypatch):
+    copies = [workbook.copy(workbook.with_stem(f"copy{number}")) for number in range(4)]
+    monkeypatch.setattr(cache, "BYTES_MAX", 30_000)
+
+    with caching_reads():
+        for each in copies:
+            column_names(file_source(each))
+        parses.clear()
+        column_names(file_source(copies[0]))
+        parses_of_first = len(parses)
+        column_names(file_source(copies[-1]))
+
+    assert (parses_of_first, len(parses)) == (0, 1)
 
 
 def test_a_file_that_is_replaced_during_a_command_is_read_again(path):
