@@ -4,7 +4,7 @@ The least harmful step comes first: the drafted cohorts go, because a query can 
 histograms get wider bins, and last go the columns for which there is still no room.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -27,7 +27,6 @@ CUTS_STEPS: Final = (8, 4)
 """The most cut points to which a column is reduced in turn."""
 TOO_MANY: Final = f"the plan is full, with {COLUMNS_MAX} columns; to use another, declare it instead of one of those"
 NO_ROOM: Final = "the plan is full; to use another column, remove some, or shorten their names and levels"
-LIMIT_CODES: Final = ("draft-over-limit", "draft-without-cohorts", "draft-fewer-cuts")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,9 +44,10 @@ def only_all(_names: Collection[str]) -> Mapping[str, Any]:
     return {ALL: {}}
 
 
-def beyond_column_limit(names: Iterable[str], needed: Collection[str]) -> dict[str, str]:
-    """The columns that are too many, with that reason. The `needed` ones get their places first."""
-    return dict.fromkeys(sorted(names, key=lambda name: name not in needed)[COLUMNS_MAX:], TOO_MANY)
+def unpublished_plan(columns: Mapping[str, Any], needed: Collection[str]) -> Fitted:
+    """A plan that never goes on the ledger, so that only the number of its columns is limited."""
+    kept, left_out = _within_column_limit(columns, needed)
+    return Fitted(parse_plan({"complete_cases": True, "columns": kept, "cohorts": only_all(kept)}), left_out, ())
 
 
 def fitted_plan(
@@ -57,8 +57,7 @@ def fitted_plan(
     cohorts_of: Callable[[Collection[str]], Mapping[str, Any]] = only_all,
 ) -> Fitted:
     """The plan with these `rules` and as much of the rest as fits. Raises `AnalyticsError` if it is invalid."""
-    left_out = beyond_column_limit(columns, needed)
-    kept = {name: column for name, column in columns.items() if name not in left_out}
+    kept, left_out = _within_column_limit(columns, needed)
     whole = parse_plan({**rules, "columns": kept, "cohorts": cohorts_of(kept)})
     plan = whole
     if _is_too_long(plan):
@@ -79,6 +78,12 @@ def over_limit_notes(left_out: Mapping[str, str]) -> Iterator[str]:
             yield Message.finding(
                 "draft-over-limit", "left out {columns}: {reason}", columns=listed(names), reason=reason
             )
+
+
+def _within_column_limit(columns: Mapping[str, Any], needed: Collection[str]) -> tuple[dict[str, Any], dict[str, str]]:
+    """The columns that are kept, and the others with the reason. The `needed` ones get their places first."""
+    left_out = dict.fromkeys(sorted(columns, key=lambda name: name not in needed)[COLUMNS_MAX:], TOO_MANY)
+    return {name: column for name, column in columns.items() if name not in left_out}, left_out
 
 
 def _shortening_notes(whole: Plan, plan: Plan) -> Iterator[str]:

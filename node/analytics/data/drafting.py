@@ -19,7 +19,7 @@ from node.analytics.data.amending import describe_rare
 from node.analytics.data.column_names import is_time, time_unit
 from node.analytics.data.dates import has_dates
 from node.analytics.data.draft import DATE, IDENTIFIER, Draft
-from node.analytics.data.draft_limits import Fitted, beyond_column_limit, fitted_plan
+from node.analytics.data.draft_limits import Fitted, fitted_plan, unpublished_plan
 from node.analytics.data.drafted_cohorts import TIME_COLUMNS_MAX, draft_cohorts
 from node.analytics.data.grids import cut_points, time_grid, value_range
 from node.analytics.data.guesses import describe_merges, describe_undecided, may_be_value
@@ -112,25 +112,25 @@ class _Column:
     """See `Rows.nonresponses`."""
 
 
-_Judge = Callable[[_Column, int, Collection[float]], _Entry]
-
-
 def draft_plan(
     source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT, *, disclosure: str = "guarded"
 ) -> Draft:
     """Draft the plan of a study. Raises `TableError` and `AnalyticsError`."""
     if parse_plan({"disclosure": disclosure, "columns": {}, "cohorts": {ALL: {}}}).disclosure == "exact":
         return _exact_draft(source, read_as, k)
-    return _guarded_draft(source, read_as, k, _guarded)
+    return _guarded_draft(source, read_as, k)
 
 
-def draft_for_private(source: TableSource, read_as: ReadAs) -> Draft:
+def draft_for_private(source: TableSource, read_as: ReadAs, needed: Collection[str]) -> Draft:
     """What a private draft starts from. It reads values that don't fit as missing, so it needs no `(other)`."""
-    return _guarded_draft(source, read_as, K_DEFAULT, _shared)
+    rows, _, entries = _read(
+        source, read_as, lambda column: _shared(column, K_DEFAULT, read_as.real_in(column.info.name))
+    )
+    return _draft(entries, unpublished_plan(_usable(source, entries), needed), rows.notes)
 
 
-def _guarded_draft(source: TableSource, read_as: ReadAs, k: int, judge: _Judge) -> Draft:
-    rows, table, entries = _read(source, read_as, lambda column: judge(column, k, read_as.real_in(column.info.name)))
+def _guarded_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
+    rows, table, entries = _read(source, read_as, lambda column: _guarded(column, k, read_as.real_in(column.info.name)))
     times = [
         name for name, entry in entries.items() if isinstance(entry.column, NumericColumn) and entry.column.time_grid
     ]
@@ -223,12 +223,7 @@ def local_plan(
     own_factors = {*factors, *(own for own, name in spellings.items() if name in factors)}
     *_, entries = _read(source, read_as, lambda column: _local(column, column.info.name in own_factors))
     entries = {spellings.get(name, name): entry for name, entry in entries.items()}
-    usable = _usable(source, entries)
-    # It never goes on the ledger, so its length doesn't matter.
-    over = beyond_column_limit(usable, names)
-    columns = {name: column for name, column in usable.items() if name not in over}
-    plan = parse_plan({"complete_cases": True, "columns": columns, "cohorts": {ALL: {}}})
-    return _draft(entries, Fitted(plan, over, ()), ())
+    return _draft(entries, unpublished_plan(_usable(source, entries), names), ())
 
 
 def _read(

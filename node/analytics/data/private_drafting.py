@@ -12,7 +12,7 @@ import numpy as np
 from node.analytics.data.choices import NO_CHOICES
 from node.analytics.data.column_names import is_time
 from node.analytics.data.draft import Draft, require_epsilon
-from node.analytics.data.draft_limits import LIMIT_CODES, fitted_plan, over_limit_notes
+from node.analytics.data.draft_limits import fitted_plan, over_limit_notes
 from node.analytics.data.drafting import draft_for_private
 from node.analytics.data.grids import cuts_within, parse_ranges, times_within, wide_range
 from node.analytics.data.persons import unit_notes
@@ -51,7 +51,8 @@ def draft_private_plan(
         raise AnalyticsError(
             Message.of("{unit} identifies persons, so it has no range: remove that {--range}", unit=unit)
         )
-    guarded = draft_for_private(source, read_as)
+    needed = [name for name in (unit, *declared) if name]
+    guarded = draft_for_private(source, read_as, needed)
     copied = _copied_columns(source, guarded, read_as)
     if unit in copied:
         raise AnalyticsError(Message.of("{unit} cannot be the unit: {reason}", unit=unit, reason=_NOT_COPIED))
@@ -74,12 +75,11 @@ def draft_private_plan(
             )
     left_out = {name: why for name, why in left_out.items() if name not in columns}
     guarantee = {"epsilon": epsilon, "delta": DEFAULT_DELTA if delta is None else delta, "unit": unit}
-    fitted = fitted_plan({"disclosure": "private", **guarantee}, columns, [name for name in (unit, *declared) if name])
+    fitted = fitted_plan({"disclosure": "private", **guarantee}, columns, needed)
     left_out |= fitted.left_out
 
     person = None if unit else find_person_column(source, read_as, any_name=True)
-    inapplicable = ["repeated-persons", "repeated-persons-suspected", "column-left-out", _VALUES_COPIED]
-    inapplicable += LIMIT_CODES
+    inapplicable = ["column-left-out", _VALUES_COPIED]
     if unit is not None:
         inapplicable += ROWS_NOT_PERSONS
     notes = (

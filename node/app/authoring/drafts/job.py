@@ -128,7 +128,7 @@ class JobDraft:
             return [*notes, TREES_SUGGESTION] if self.suits_trees else notes
         notes += unit_notes(self.persons, self.suspect)
         if self.rows is not None:
-            notes += disclosure_findings([self.label, *plan.inputs])
+            notes += disclosure_findings([self._published(self.label, is_private=True), *plan.inputs])
         return notes
 
     @property

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Sequence
 
-from node.app.authoring.drafts.columns import Input, with_range
+from node.app.authoring.drafts.columns import Input
 from node.app.text.member_lists import some_of
 from node.app.text.units import counted
 from node.base.messages import Message
@@ -12,7 +12,7 @@ from node.tables import PersonColumn
 
 def disclosure_findings(columns: Sequence[Input]) -> list[str]:
     """Stop a draft that takes values from the rows into the job file, which is published without noise."""
-    taken = [with_range(column) for column in columns if column.is_taken]
+    taken = [column for column in columns if column.is_taken]
     revealing = [column.name for column in taken if column.range or column.categories or column.missing]
     if not revealing:
         return []
