@@ -7,11 +7,9 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from node.app.authoring.files.forecast_job import why_series_too_new
-from node.app.authoring.files.job_proposal import JobProposal
+from node.app.authoring.files.job_proposal import JobProposal, why_recipe_too_new
 from node.app.authoring.files.jobfile import DEADLINE_MS
 from node.app.authoring.files.recipe_size import ledger_json
-from node.app.authoring.files.typical_values import why_typical_too_new
 from node.app.folder.program_files import extra_files_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.jobs.proposal import stage
@@ -27,7 +25,6 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, start_of
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import Metric, Start
-from node.learning.spec.time_limit import why_time_limit_too_new
 from node.ledger.contracts.training import JobTerms, exact_options, named_terms
 from node.ledger.contracts.training.options import ProposeJob
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX
@@ -42,9 +39,7 @@ class EvaluationProposal(JobProposal):
 
     def call(self, protocol: int, *, may_chain: bool = True) -> tuple[str, bytes]:
         spec = JobSpec.parse(self.terms.recipe)
-        if problem := why_series_too_new(spec.recipe, protocol) or why_typical_too_new(spec.recipe, protocol):
-            raise EvaluationError(problem)
-        if problem := why_time_limit_too_new(spec.recipe, protocol):
+        if problem := why_recipe_too_new(spec.recipe, protocol):
             raise EvaluationError(problem)
         terms = replace(self.terms, recipe=spec.for_ledger())
         options = replace(exact_options(terms.minimum), about=self.options.about)

@@ -10,6 +10,7 @@ from node.app.authoring.files.typical_values import why_typical_too_new
 from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.size import require_size
 from node.learning.spec.time_limit import why_time_limit_too_new
 from node.ledger.contracts.training import (
@@ -77,9 +78,7 @@ class JobProposal:
         values = declared_length(recipe)
         require_size(values)
         aggregation = replace(self.aggregation, bits=self.for_protocol(protocol).bits_for(values))
-        if problem := why_series_too_new(recipe, protocol) or why_typical_too_new(recipe, protocol):
-            raise JobFileError(problem)
-        if problem := why_time_limit_too_new(recipe, protocol) or why_size_too_new(recipe, protocol):
+        if problem := why_recipe_too_new(recipe, protocol):
             raise JobFileError(problem)
         if refusal := why_not_proposed(self.options.about):
             raise JobFileError(refusal)
@@ -104,3 +103,11 @@ class JobProposal:
             measures=aggregation.has_scales,
         )
         return "propose-job", encode(ProposeJob(self.terms, named_terms(options)))
+
+
+def why_recipe_too_new(recipe: Recipe, protocol: int) -> str:
+    """Why a network at this protocol version cannot run the recipe; otherwise empty."""
+    for check in (why_series_too_new, why_typical_too_new, why_time_limit_too_new, why_size_too_new):
+        if problem := check(recipe, protocol):
+            return problem
+    return ""

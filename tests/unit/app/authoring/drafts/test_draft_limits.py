@@ -21,10 +21,12 @@ from node.app.authoring.drafts.series import SeriesOptions
 from node.app.authoring.files.jobfile import JobFile, JobFileError
 from node.app.authoring.files.recipe_size import ledger_json
 from node.app.authoring.files.studyfile import new_study, read_study_file, study_text
+from node.app.jobs.evaluation import EvaluationError, EvaluationProposal
 from node.base.messages import has_code
 from node.learning.spec.families import TABULAR, TREES
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
+from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.contracts.training.types import RECIPE_BYTES_MAX
 from node.tables import TableError, file_source
 
@@ -155,6 +157,16 @@ def test_a_recipe_that_the_previous_release_cannot_read_waits_for_the_vote(tmp_p
         proposed(tmp_path, job(numeric("x{}", 512)), protocol=7)
 
 
+def test_the_evaluation_of_such_a_recipe_waits_too(tmp_path):
+    recipe = proposed(tmp_path, job([Input(name, "numeric") for name in numbered("x{}", 512)]))
+    terms = JobTerms(name="wide", purpose="test", participants=("a",), rounds=1, minimum=1, recipe=ledger_json(recipe))
+    proposal = EvaluationProposal(terms, JobOptions())
+
+    assert proposal.call(8)[0] == "propose-job"
+    with pytest.raises(EvaluationError, match="so many columns needs protocol version 8"):
+        proposal.call(7)
+
+
 def test_a_name_has_128_characters(tmp_path):
     path = table(tmp_path, {**measurements(["a" * 128, "b" * 129]), "病" * 128: [0, 1] * 30})
 
@@ -233,6 +245,19 @@ def test_a_wide_private_study_keeps_its_unit_and_a_local_query_its_columns(tmp_p
 
     assert list(plan.columns) == [*numbered("x{}", 254), "x257", "patient_id"]
     assert list(local_plan(file_source(path), names=["x257"]).plan.columns) == [*numbered("x{}", 255), "x257"]
+
+
+@pytest.mark.tier("release")
+def test_a_wide_private_study_keeps_the_missing_codes_of_a_column_with_a_declared_range(tmp_path):
+    columns = measurements(numbered("x{}", 258))
+    columns["x257"][:10] = -999
+    path = table(tmp_path, columns)
+
+    draft = study_draft(path, "private", ranges=["x257=0,100"])
+
+    assert proposed_plan(tmp_path, draft).columns["x257"].missing == ("-999",)
+    assert list(draft.left_out) == ["x255", "x256"]
+    assert len(over_limit(draft)) == 1
 
 
 @pytest.mark.parametrize(
