@@ -149,7 +149,9 @@ async def test_giving_up_the_trees_is_confirmed_and_leaves_no_score(tmp_path):
         await submit(browser, "jobs.abandon", {"job": job})
 
         failed, printed = shown(m1, job), await command(m1, "show", job)
+        events = [entry["event"] for entry in (await m1.client.audit.trail())["entries"]]
 
+    assert events.count("job-stopped") == 2, "the stop and the abandonment"
     assert f"Give up the trees of trees ({job[:16]})?" in question
     assert by_another.value.outcome.code == "not-proposer"
     assert unconfirmed["is_stopping"]

@@ -91,8 +91,11 @@ class Withdrawals(Capability):
             raise OperatorRefusal(
                 Message.of("Nothing was changed. Only the trees of a job that is stopping can be given up.")
             )
-        method = "stop" if self._second_stop_abandons() else "abandon"
-        call = training.CONTRACT, method, encode(training.Stop(job))
+        payload = encode(training.Stop(job))
+        if not self._second_stop_abandons():
+            return await self._transactions.submit(training.CONTRACT, "abandon", payload, wait_s)
+        # A stop is a withdrawal, which `Transactions` doesn't record in the audit trail.
+        call = training.CONTRACT, "stop", payload
         return await self._transactions.auditor.submit(*call, partial(self._transactions.submit, *call, wait_s))
 
     def _second_stop_abandons(self) -> bool:
