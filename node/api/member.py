@@ -44,7 +44,8 @@ class Member:
 
     Methods that publish a transaction wait for its block and return its `Outcome`. They raise `NotAccepted` if it is
     refused or still pending, and `DaemonUnreachable` if the daemon is down. If it may have sent the transaction before
-    that, the error is its subclass `OutcomeUnknown`. All errors derive from `ExplainedError` or `OSError`.
+    that, the error is its subclass `OutcomeUnknown`. A method can also lose the daemon after its transaction was
+    accepted, and the message then names that. All errors derive from `ExplainedError` or `OSError`.
 
     Args:
         folder: The member's folder.

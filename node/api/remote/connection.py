@@ -143,7 +143,10 @@ class Connection:
         reply = await self._deliver(method, arguments)
         if "poll" not in reply:
             return reply
-        reply = await self._follow(reply, None)
+        try:
+            reply = await self._follow(reply, None)
+        except DaemonUnreachable as failure:
+            raise OutcomeUnknown(str(failure)) from failure
         if _is_unknown_call(reply):
             raise OutcomeUnknown(f"{self.login.url} no longer knows the call, and may have restarted. {_CHECK}")
         return reply
@@ -211,7 +214,7 @@ class Connection:
             raise
         except DaemonUnreachable as failure:
             advice = later if query else "The server continues, so check the result before you try again"
-            raise OutcomeUnknown(f"lost the connection to {self.login.url}. {advice}") from failure
+            raise DaemonUnreachable(f"lost the connection to {self.login.url}. {advice}") from failure
 
     async def _post(self, path: str, sink: tuple[BinaryIO, int] | None, **request: Any) -> _Reply:
         """Send one request. A successful reply goes to `sink`, if there is one."""

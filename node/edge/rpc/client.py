@@ -312,8 +312,12 @@ class OperatorClient:
         failure = _to_operator_error(self._folder, error)
         if not (self._accepted and isinstance(failure, DaemonUnreachable)):
             return failure
-        # A command may fail after its transaction, such as while it reads what that has created.
-        template = "{error}\nBefore that, the ledger accepted transaction {transaction}, so don't repeat that step."
+        # A command may fail after its transaction, such as while it reads what that has created. But the transaction
+        # may also be from an earlier method of a `Member`.
+        template = (
+            "{error}\nEarlier, the ledger accepted transaction {transaction}, which may be part of this action. "
+            "Check that before you repeat it: {lepton chain tx} {transaction}"
+        )
         return DaemonUnreachable(Message.of(template, error=failure, transaction=self._accepted))
 
 
@@ -365,7 +369,7 @@ def _outcome_unknown(transaction: str) -> OutcomeUnknown:
 
 def _to_operator_error(folder: Path, error: grpc.RpcError) -> OperatorError:
     code = error.code()
-    if code is grpc.StatusCode.UNAVAILABLE:
+    if code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED):
         socket = socket_path(folder)
         if socket.exists() and not os.access(socket, os.W_OK):
             return DaemonUnreachable(whose(folder))

@@ -12,7 +12,7 @@ import typer
 from typer.testing import CliRunner
 
 import lepton
-from node.api import DaemonUnreachable, InvalidArgument, Member
+from node.api import DaemonUnreachable, InvalidArgument, Member, OutcomeUnknown
 from node.api.errors import EXCEPTION_MODULES
 from node.api.remote import NeedsServer, RemoteError, RemoteMember, Unauthorized, connection, errors
 from node.api.remote.logins import logins_file, server_url
@@ -160,6 +160,23 @@ def test_a_query_is_asked_once_and_named_when_the_connection_drops(monkeypatch):
     ):
         member.stats.count()
     assert [path.rpartition("/")[2] for path, _ in requests] == ["count", "result", "result", "result"]
+
+
+@pytest.mark.parametrize(
+    ("call", "kind"),
+    [(lambda member: member.jobs.list(), DaemonUnreachable), (lambda member: member.jobs.stop("ab"), OutcomeUnknown)],
+    ids=["read", "change"],
+)
+def test_only_a_change_has_an_unknown_outcome_when_its_poll_is_lost(monkeypatch, call, kind):
+    monkeypatch.setattr(connection, "RETRY_PAUSES_S", (0, 0))
+    running = as_json({"poll": {"method": "calls.wait", "arguments": {"call": "key"}}}, 202)
+    with (
+        web_server(lambda path, _: None if path.endswith("wait") else running) as (url, _),
+        lepton.connect(url, token="secret") as member,
+        pytest.raises(DaemonUnreachable, match="lost the connection") as lost,
+    ):
+        call(member)
+    assert type(lost.value) is kind
 
 
 @pytest.mark.parametrize(

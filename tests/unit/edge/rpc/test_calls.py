@@ -48,6 +48,11 @@ class Backend:
         return await asyncio.Future[Outcome]()
 
     @call()
+    async def hang_reading(self) -> bytes:
+        self.is_waiting.set()
+        return await asyncio.Future[bytes]()
+
+    @call()
     async def echo(self, id_: bytes, sources: Sequence[Source] = (), *, schema: int = 3) -> dict[str, Any]:
         return {"arguments": repr((id_, list(sources), schema)), "actor": ACTOR.get().name, "hint": HINT}
 
@@ -171,6 +176,21 @@ async def test_lost_reply_is_an_unknown_outcome_and_an_unsent_call_is_not(tmp_pa
     assert (lost.value.transaction, lost.value.message.code) == (transaction.hex(), "outcome-unknown")
     assert (f"lepton chain tx {transaction.hex()}" in str(lost.value)) == bool(transaction)
     assert type(unsent.value) is DaemonUnreachable
+
+
+async def test_read_that_loses_its_daemon_is_neither_refused_nor_an_unknown_outcome(tmp_path: Path) -> None:
+    server = OperatorServer(backend := Backend(), tmp_path, [Backend])
+    await server.start()
+    async with OperatorClient(tmp_path) as client:
+        reading = asyncio.create_task(client.call(Backend.hang_reading))
+        await backend.is_waiting.wait()
+
+        await server.close()
+
+        with pytest.raises(DaemonUnreachable) as lost:
+            await reading
+
+    assert type(lost.value) is DaemonUnreachable
 
 
 async def test_time_out_is_an_unknown_outcome(client: OperatorClient) -> None:
