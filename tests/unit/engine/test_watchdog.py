@@ -3,6 +3,7 @@
 import asyncio
 import sys
 import threading
+import time
 from functools import partial
 
 import pytest
@@ -48,8 +49,12 @@ def test_call_that_uses_cpu_time_never_stalls():
     watchdog = Watchdog()
 
     with watchdog.calling("Busy"):
-        for _ in range(2 * CALL_S_MAX):
-            watchdog.tick()
+        for _ in range(3):
+            # Some kernels count CPU time in steps of 10 ms.
+            used_s = time.thread_time()
+            while time.thread_time() == used_s:
+                pass
+            tick(watchdog, CALL_S_MAX)
             assert watchdog.stalls() == {}
 
 
