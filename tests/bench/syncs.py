@@ -8,35 +8,32 @@ the next block. The median member counts.
 
 import asyncio
 import re
-import shutil
 import statistics
-import subprocess
-import time
 from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 from node.app.practice.processes import ClusterError, ProcessCluster
 from tests.bench.consensus import ORGS, registration
 from tests.bench.metrics import Metric, ratio
+from tests.tools.strace import tracing
 
 BLOCKS = 60
-ATTACH_S_MAX = 20.0
-POLL_S = 0.01
+SETTLE_S_MAX = 20.0
+TRACE_SYNCS = ("-y", "-e", "trace=fsync,fdatasync", "-e", "signal=none")
 DATABASE, LOG = "ledger.sqlite", "ledger.sqlite-wal"
 _CALL = re.compile(r"(?:fsync|fdatasync)\(\d+<([^>]*)>")
 
 
 async def measure_syncs(root: Path) -> list[Metric]:
     """`syncs_per_block`. Raises `ClusterError` where there is no strace, `OperatorError`."""
-    if shutil.which("strace") is None:
-        raise ClusterError("this part needs strace: install it (apt-get install strace) and run again")
     cluster = ProcessCluster(root, ORGS)
-    tracers: list[subprocess.Popen[bytes]] = []
-    try:
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(asyncio.to_thread, cluster.stop)
         await asyncio.to_thread(cluster.found, "bench")
         await cluster.start()
         for org in ORGS:
-            tracers.append(await asyncio.to_thread(_trace, cluster, org, root / f"{org}.syncs"))
+            await stack.enter_async_context(tracing(cluster.pid(org), *TRACE_SYNCS, "-o", str(root / f"{org}.syncs")))
         before = await _heights(cluster)
         async with cluster.client(ORGS[0]) as client:
             for number in range(BLOCKS):
@@ -44,11 +41,6 @@ async def measure_syncs(root: Path) -> list[Metric]:
                 if not (outcome.final and outcome.accepted):
                     raise ClusterError(f"a transaction was not accepted: {outcome.reason or 'no block in time'}")
         after = await _heights(cluster)
-    finally:
-        for tracer in tracers:
-            tracer.terminate()
-            await asyncio.to_thread(tracer.wait)
-        await asyncio.to_thread(cluster.stop)
     syncs = {org: float(count_syncs((root / f"{org}.syncs").read_text().splitlines())) for org in ORGS}
     blocks = {org: float(after[org] - before[org]) for org in ORGS}
     raw = {f"syncs_{org}": syncs[org] for org in ORGS} | {"blocks": blocks[ORGS[0]]}
@@ -73,26 +65,9 @@ def count_syncs(lines: Sequence[str]) -> int:
     return count
 
 
-def _trace(cluster: ProcessCluster, org: str, output: Path) -> subprocess.Popen[bytes]:
-    """Attach to the daemon; returns when strace says that it has."""
-    options = ["-f", "-qq", "-y", "-e", "trace=fsync,fdatasync", "-e", "signal=none", "-o", str(output)]
-    tracer = subprocess.Popen(
-        ["strace", *options, "-p", str(cluster.pid(org))], stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-    )
-    status = Path(f"/proc/{cluster.pid(org)}/status")
-    deadline = time.monotonic() + ATTACH_S_MAX
-    while time.monotonic() < deadline:
-        if f"TracerPid:\t{tracer.pid}" in status.read_text():
-            return tracer
-        if tracer.poll() is not None:
-            raise ClusterError("strace may not attach to a process of this user: allow ptrace and run again")
-        time.sleep(POLL_S)
-    raise ClusterError("strace did not attach")
-
-
 async def _heights(cluster: ProcessCluster) -> dict[str, int]:
     """Of all members, when they stand at one height."""
     statuses = await cluster.until(
-        lambda found: len({status["height"] for status in found.values()}) == 1, "one height", ATTACH_S_MAX
+        lambda found: len({status["height"] for status in found.values()}) == 1, "one height", SETTLE_S_MAX
     )
     return {org: int(status["height"]) for org, status in statuses.items()}

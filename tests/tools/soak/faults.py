@@ -23,6 +23,7 @@ from node.edge.rpc.types import PROGRESS_AREA
 from tests.tools.soak.operators import COMMAND_S_MAX, lepton
 from tests.tools.soak.plan import Episode, FaultKind
 from tests.tools.soak.wires import Wires
+from tests.tools.strace import tracing
 
 RECOVERED_S_MAX = 120.0
 """For the restart, the links, catching up and one block more, on a machine with other work."""
@@ -127,9 +128,7 @@ class Faults:
 
     async def _hang(self, org: OrgId) -> None:
         """No sync of the daemon returns: its status and its doctor must name that cause."""
-        pid = str(self.cluster.pid(org))
-        tracer = await asyncio.create_subprocess_exec("strace", "-f", "-qq", "-o", os.devnull, "-p", pid, *HANG_SYNCS)
-        try:
+        async with tracing(self.cluster.pid(org), "-o", os.devnull, *HANG_SYNCS):
             await self.cluster.until(
                 lambda statuses: bool(statuses[org]["problems"][PROGRESS_AREA]) and not statuses[org]["votes"],
                 f"the status of {org} to name its hung disk",
@@ -139,10 +138,6 @@ class Faults:
             said = await lepton(self.cluster.folder(org), "doctor", "--json")
             if PROGRESS_AREA not in {finding["area"] for finding in json.loads(said.out)["findings"]}:
                 self.errors.append(f"the doctor of {org} did not name its hung disk")
-        finally:
-            if tracer.returncode is None:
-                tracer.terminate()
-            await tracer.wait()
 
     async def _recovered(self, episode: Episode) -> None:
         """Everybody is linked, and above the height that the highest had when the fault ended."""
