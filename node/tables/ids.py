@@ -139,7 +139,8 @@ def find_persons(
         uses = Counter(labels.values())
         learned |= {(column, code, labels[code]) for _, code in pairs if code in labels and uses[labels[code]] == 1}
     matched, notes = {text for _, text in pairs}, []
-    if respelled := [f"{id_!r} matches {text!r}" for id_, text in pairs if id_ != text]:
+    respelled = [Message.of("{id} matches {text}", id=repr(id_), text=repr(text)) for id_, text in pairs if id_ != text]
+    if respelled:
         notes.append(
             Message.of(
                 "some ids have another spelling in {name}: {ids}", name=source.name, ids=listed(respelled, "ids")

@@ -137,9 +137,10 @@ def listed(names: Sequence[str], noun: str = "columns") -> str:
     """The first few names, for a note."""
     # "And 1 more" is no shorter than the name.
     if len(names) <= 6:
-        return ", ".join(names)
+        return Message(", ").join(names)
+    first = Message(", ").join(names[:5])
     more = Message(noun, name=SENTENCE)
-    return Message.of("{names} and {count} more {noun}", names=", ".join(names[:5]), count=len(names) - 5, noun=more)
+    return Message.of("{names} and {count} more {noun}", names=first, count=len(names) - 5, noun=more)
 
 
 def text_batch(

@@ -34,10 +34,13 @@ def warnings(status: Status, *, with_details: bool) -> list[Need]:
         errors.append(Message.of("Pending on the ledger, and in force here: {what}.", what=withdrawal["what"]))
     if paused := status.get("paused_because"):
         errors.append(Message.of("All use of data is paused: {why}", why=paused))
-    for name, why in status.get("paused_data", {}).items():
-        undetailed = Message.of("{name} is paused. This member's operator can see why.", name=name)
-        errors.append(why if with_details else undetailed)
     items = [Need("{trouble}", {"trouble": error}) for error in errors if error]
+    for name, why in status.get("paused_data", {}).items():
+        if with_details:
+            items.append(Need("{trouble}", {"trouble": why}, "/data"))
+        else:
+            undetailed = Message.of("{name} is paused. This member's operator can see why.", name=name)
+            items.append(Need("{trouble}", {"trouble": undetailed}))
     items += [Need("{trouble}", {"trouble": notice["what"]}) for notice in status.get("purge_notices", ())]
     if status["trouble"] and with_details:
         items.append(Need("This member cannot train: {trouble}", {"trouble": status["trouble"]}))

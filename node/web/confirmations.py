@@ -16,8 +16,10 @@ from starlette.requests import Request
 
 from node.api import InvalidArgument, Member, Question
 from node.api.oversight.permit_titles import described_title
+from node.api.oversight.stopping import uses_to_stop
 from node.api.sharing import newest
 from node.api.study.text import WITHOUT_ALLOWED
+from node.app.consent.lifecycle.overview import label_of
 from node.app.folder.settings import Folder
 from node.app.operations.table import OPERATIONS
 from node.app.text.motions import motion_key, motion_text
@@ -28,6 +30,7 @@ from node.base.errors import EXPLAINED
 from node.base.messages import Message
 from node.base.threads import run_in_thread
 from node.base.types import is_org_id
+from node.core.permits import Kind
 from node.edge.storage import read_card
 from node.engine.tasks.store import TaskStore
 from node.web.fields import LABELS
@@ -151,6 +154,8 @@ async def _current_effects(request: Request, action: str, arguments: Mapping[str
     member = request.app.state.member
     if action == "jobs.stop":
         return (stop_effect(await member.jobs.get(arguments["job"])),)
+    if action == "permits.stop_data":
+        return await _ended_uses(member, arguments["name"])
     if action == "network.support" and (await member.network.motion(arguments["motion"]))["kind"] == "upgrade":
         return (IRREVERSIBLE,)
     if action == "tasks.review":
@@ -159,6 +164,27 @@ async def _current_effects(request: Request, action: str, arguments: Mapping[str
         count = sum(each.task.hex().startswith(arguments["task"]) for each in held)
         return (Message.of("Results that wait for review now: {count}.", count=count),)
     return ()
+
+
+async def _ended_uses(member: Member, data: str) -> tuple[str, ...]:
+    """Name each permit, because those of copies and derived data sets are not obvious."""
+    try:
+        permits = await uses_to_stop(member._session, data)
+    except EXPLAINED:
+        return ()  # The stop itself reports what is wrong.
+    effects = []
+    for permit in permits:
+        effects.append(
+            Message.of(
+                "This ends {permit} ({title}) on {data}.",
+                permit=label_of(permit.name),
+                title=described_title(permit.title, permit.name.kind.name.lower()),
+                data=", ".join(permit.data) or Message.of("a copy"),
+            )
+        )
+    if any(permit.name.kind is Kind.STUDY for permit in permits):
+        effects.append(Message.of("A study that you withdraw from ends for all members."))
+    return tuple(effects)
 
 
 def _question(sentences: Sequence[str], name: str, rows: tuple[tuple[str, str], ...] = ()) -> Confirmation:

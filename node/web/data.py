@@ -80,7 +80,9 @@ async def catalog(member: Member, request: Request) -> PageData:
 async def lineage(member: Member, request: Request) -> PageData:
     """The page `/data/lineage?data=NAME`."""
     node = await member.data.lineage(request.query_params.get("data", ""))
-    return PageData("lineage.html", "Lineage", {"lineage": node}, is_live=False)
+    status = await member.status()
+    paused = [f"{status['org']}/{name}" for name in status.get("paused_data", ())]
+    return PageData("lineage.html", "Lineage", {"lineage": node, "is_paused": node["data"] in paused}, is_live=False)
 
 
 async def request(member: Member, request: Request) -> PageData:

@@ -1,9 +1,11 @@
-"""What the page of data shows about opt-outs that wait for an admin."""
+"""What the dashboard shows about an opt-out, and about what it leaves for an admin to do."""
 
 from starlette.requests import Request
 
 from node.api import Member
+from node.api.data_results import Excluded, exclusion_summary
 from node.api.shapes import Status
+from node.base.messages import Message
 from node.edge.rpc.inbox_shapes import ids_of
 from node.web.attention import inbox_for
 from node.web.sessions import may
@@ -20,3 +22,18 @@ async def opt_out_facts(member: Member, request: Request, status: Status) -> dic
 
     paused = dict.fromkeys([*status.get("paused_data", ()), *names("opt-out")])
     return {"paused": list(paused), "erasures": names("erasure")}
+
+
+def exclusion_outcome(name: str, result: Excluded) -> list[str]:
+    """What an exclusion has removed, and which data sets may still have the persons."""
+    results = {name: result, **result.also}
+    lines = [exclusion_summary(data, each) for data, each in results.items()]
+    for data in result.elsewhere:
+        lines.append(
+            Message.of(
+                "{name} may still have these persons, so it is paused. Exclude them from it too. If it has none of "
+                "them, run: {lepton data resume} {name}",
+                name=data,
+            )
+        )
+    return lines

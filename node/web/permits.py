@@ -10,8 +10,10 @@ from node.api import Member
 from node.api.oversight.audit_wording import person_text
 from node.api.oversight.permit_text import expiry_text, limits_text
 from node.api.permit_shapes import PermitSummary
+from node.app.consent.kinds.registry import KINDS
 from node.web.pages import PageData
 from node.web.permissions import require_role
+from node.web.sessions import may
 
 _FILTERS: Final = ("data", "org", "kind")
 _WITH_OPTIONS: Final = ("options", "question")
@@ -36,7 +38,9 @@ async def permits(member: Member, request: Request) -> PageData:
         listed = await reader.permits.list(all=shows_all or details is not None)
     if details is not None:
         listed = [permit for permit in listed if permit["id"] == details["id"]]
+    is_admin = may(request, "requests.grant")
     facts = {
+        "confirmable": [kind.name.lower() for kind, rules in KINDS.items() if is_admin or not rules.needs_admin],
         "permits": [permit for permit in listed if _matches(permit, filters)],
         "unfiltered": listed,
         "filters": filters,

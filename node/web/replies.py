@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from starlette.requests import Request
 
 from node.api import NotAccepted, OutcomeUnknown, Question
-from node.api.data_results import Erased, Excluded, Removed, erasure_summary, exclusion_summary, rebuild_summary
+from node.api.data_results import Erased, Excluded, Removed, erasure_summary, rebuild_summary
 from node.api.joining import Invited
 from node.api.network import Vote
 from node.api.oversight.purging import summary
@@ -20,6 +20,7 @@ from node.edge.rpc import AWAITS_SECOND, PENDING, DaemonRefused, Outcome
 from node.web.confirmations import Confirmation
 from node.web.dispatch import Unconfirmed, digest_of, review_without_paths
 from node.web.fields import BACK, ORIGIN, SEEN, Fields
+from node.web.opt_outs import exclusion_outcome
 from node.web.pages import PageData, local_page
 from node.web.permissions import without_paths
 from node.web.remedies import controls_for
@@ -166,8 +167,7 @@ def _remarks(form: Submission, arguments: Mapping[str, Any], result: Any) -> lis
     if isinstance(result, Vote):
         remarks += result.outcome.notes
     if isinstance(result, Excluded):
-        results = {arguments["name"]: result, **result.also}
-        remarks[:0] = [exclusion_summary(name, each) for name, each in results.items()]
+        remarks[:0] = exclusion_outcome(arguments["name"], result)
     if isinstance(result, Removed):
         remarks += _deletion_notes(result)
     if isinstance(result, Erased):

@@ -244,6 +244,51 @@ async def test_a_rebuild_that_needs_a_fetch_says_so_and_fetches(tmp_path, monkey
         assert (await member.data.lineage("both"))["update"] is None
 
 
+@pytest.mark.tier("release")
+async def test_an_exclusion_names_its_column_and_the_data_set_that_it_pauses(tmp_path, monkeypatch):
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, admin):
+        share_held_keys(monkeypatch, m1)
+        await add_rows(cluster, "m1/patients", "mrn,age\nN1,50\nN2,60\n", tmp_path)
+        await add_rows(cluster, "m1/labs", "mrn,chol\nN1,200\nN3,210\n", tmp_path)
+        fields = {"name": "patients", "column": "mrn", "ids[lines]": "n1"}
+
+        question = visible((await admin.open("/do/data.exclude", fields, **CHINESE))[2])
+        outcome = await submit(admin, "data.exclude", fields)
+
+        assert "要按 mrn 列从 patients 中排除" in question
+        assert "'n1' 对应 'N1'" in question
+        assert "labs 中可能仍有这些人" in outcome
+        assert "This data set is paused" in await read(admin, "/data/lineage?data=labs")
+        assert "This data set is paused" not in await read(admin, "/data/lineage?data=patients")
+
+        await press(admin, "/data/lineage?data=labs", "data.resume")
+
+        assert "This data set is paused" not in await read(admin, "/data/lineage?data=labs")
+
+
+@pytest.mark.tier("release")
+async def test_an_approver_sees_what_a_stop_ends_and_is_offered_no_extension(tmp_path):
+    async with joined(tmp_path, 2) as (cluster, _), dashboard(cluster) as (m1, login, admin):
+        derived = await grant(cluster, "m1/cohort", "m2", Operation.DOWNLOAD)
+        other = await grant(cluster, "m1/visits", "m2", Operation.DOWNLOAD)
+        approver = await signed_in(m1, login, "ann", roles=["approver"])
+        fields = {"name": "m1/persons"}
+
+        question = visible((await approver.open("/do/permits.stop_data", fields))[2])
+
+        assert re.search(rf"This ends grant {derived.hex()[:8]} \(download.*\) on m1/cohort", question)
+        assert other.hex()[:8] not in question
+        assert "/do/permits.confirm" in (await admin.open("/permits"))[2]
+        assert "/do/permits.confirm" not in (await approver.open("/permits"))[2]
+        assert "“Extend to the latest version” needs the role admin" in await read(approver, "/permits")
+
+        await submit(approver, "permits.stop_data", fields)
+
+        trail = (await admin.open("/history/audit", **CHINESE))[2]
+        assert "<code>授权</code>" in trail
+        assert not re.search("<code>(grant|download|stored for)", trail)
+
+
 async def press(browser, path, action, **entries):
     """Submit a page's first form for an action with these entries, and confirm each question."""
     fields = dict(preset((await browser.open(path))[2], action)) | entries

@@ -114,8 +114,9 @@ async def describe(say: Callable[[str], None], vault: Vault, exclusion: Exclusio
     for note in (*(matches.notes if matches else ()), *_unmatched_notes(exclusion.unmatched, repeated)):
         say(note)
     words = Message.of(
-        "Exclude {ids} from {name}, which removes {rows}?",
+        "Exclude {ids} in column {column} from {name}, which removes {rows}?",
         ids=counted(len(new), "id"),
+        column=given.column,
         name=latest.name,
         rows=counted(exclusion.rows, "row"),
     )

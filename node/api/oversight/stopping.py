@@ -113,6 +113,12 @@ async def stop_data(session: Session, data: str, why: str) -> Outcome:
         return await stopping.finish([], data)
 
 
+async def uses_to_stop(session: Session, name: str) -> list[Permit]:
+    """The permits that `stop_data` would end now. Raises `InvalidArgument` if the data set is unknown."""
+    permits = await run_in_thread(lambda: _uses_of(session, session.full_name(name)))
+    return [permit for permit in permits if permit.name.kind is not Kind.AUTOMATIC]
+
+
 async def _take_back(session: Session, contract: str, method: str, call: object, *, with_derived: bool) -> Outcome:
     withdrawal = Withdrawal(contract, method, encode(call))
     permits = await run_in_thread(lambda: _ended_by(session, withdrawal))

@@ -11,3 +11,9 @@ def test_the_daemons_own_trouble_is_listed():
     found = warnings(status, with_details=True)
 
     assert [need.facts.get("trouble") for need in found] == ["its vote log was lost", "no memory"]
+
+
+def test_a_paused_data_set_links_to_the_page_that_resumes_it():
+    status = STATUS | {"paused_data": {"labs": "labs is paused"}}
+
+    assert [need.link for need in warnings(status, with_details=True)] == ["/data"]
