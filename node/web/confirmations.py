@@ -57,6 +57,10 @@ HARMLESS: Final = frozenset(
 _PUBLIC: Final = "All members will see this, and the ledger keeps it permanently."
 _ENDS_JOB: Final = "This ends the job for all members."
 _NOT_RECALLED: Final = "Data that was already fetched cannot be recalled."
+_ENDS_ALL_ACCESS: Final = (
+    "That member also loses its other grants for the data set, its copies and the data sets derived from it.",
+    "This also bars that member from automatic grants of the data set.",
+)
 _ANY_WORK: Final = "The program may then run here in any job or task, without another review."
 WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "agreements.withdraw": ("End the agreement “{name}” for all parties?", _NOT_RECALLED, _PUBLIC),
@@ -82,10 +86,10 @@ WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "permits.stop_data": ("Stop all use of the data set {name}?", _NOT_RECALLED, _PUBLIC),
     "programs.allow": ("Allow the program of the job “{name}”?", _ANY_WORK),
     "requests.cancel": ("Withdraw the request of {name}?", "If it was granted, the grant ends too.", _PUBLIC),
-    "requests.revoke": ("Revoke the grant to {name}?", _NOT_RECALLED, _PUBLIC),
+    "requests.revoke": ("Revoke the grant to {name}?", *_ENDS_ALL_ACCESS, _NOT_RECALLED, _PUBLIC),
     "resources.lease": ("Lease these resources for {name}?", _PUBLIC),
     "resources.release": ("End the lease of {name}?", _PUBLIC),
-    "sharing.unauthorize": ("End this member's access to {name}?", _NOT_RECALLED, _PUBLIC),
+    "sharing.unauthorize": ("End this member's access to {name}?", *_ENDS_ALL_ACCESS, _NOT_RECALLED, _PUBLIC),
     "stats.cancel": ("Cancel the query “{name}”?", "It still counts against the quota.", _PUBLIC),
     "stats.refuse": ("Refuse the query “{name}”?", _PUBLIC),
     "studies.propose": ("Propose the study “{name}”?", _PUBLIC),

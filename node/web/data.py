@@ -119,8 +119,10 @@ async def agreement(member: Member, request: Request) -> PageData:
     terms, status = await asyncio.gather(member.agreements.get(request.path_params["agreement"]), member.status())
     has_own_data = any(data_owner(data) == status["org"] for data in terms["data"])
     is_open = terms["state"] not in ("withdrawn", "expired")
+    requests = [one for one in await member.requests.list() if one["terms"]["agreement"] == terms["id"]]
     facts = {
         "agreement": terms,
+        "requests": requests,
         "is_open": is_open,
         "may_grant": has_own_data and bool(terms["recipients"]) and is_open,
         "org": status["org"],

@@ -91,6 +91,8 @@ class Place(NamedTuple):
     page: str
     object_page: str = ""
     """The page to use if the message gives the command an id."""
+    id: str = ""
+    """That id, which tells apart several links with one label."""
 
 
 PLACES: Final = {
@@ -178,7 +180,7 @@ def places_for(*messages: str) -> list[Place]:
         if (place := PLACES.get(command)) is None:
             continue
         if id_ and place.object_page:
-            place = place._replace(page=place.object_page.format(id=id_))
+            place = place._replace(page=place.object_page.format(id=id_), id=id_)
         places.append(place)
     return list(dict.fromkeys(places))[:REMEDIES_MAX]
 

@@ -152,7 +152,11 @@ async def test_fetch_defaults_to_the_latest_version_that_the_rule_allows(tmp_pat
             downloads.append(await fetched(net.cluster["north"], DATA))
         started = await north.sharing.fetch(DATA, version=5)
         *_, refused = [step async for step in north.sharing.until_here(started)]
+        cancel = access.Cancel(bytes.fromhex(refused["basis"]))
+        await say(net.cluster, "north", "access", "cancel", cancel)
+        after_end = {each["version"]: each["why"] for each in await north.sharing.arrivals()}
 
+    assert after_end == dict.fromkeys((2, 4, 5), "its grant has ended")
     assert [(each["version"], each["state"]) for each in downloads] == [(2, "here"), (4, "here")]
     assert refused["why"].endswith("You have a grant for version 4")
     assert dict(net.questions[-1].rows)["version"] == "5"

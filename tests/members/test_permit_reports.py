@@ -167,3 +167,14 @@ async def test_a_rule_is_blocked_for_a_member_that_it_refuses_by_name(tmp_path):
             await say(cluster, M1, "rules", "upgrade", rules.Upgrade(rule_set, 0))
 
             assert [each["blocked"] for each in await member.permits.list() if each["kind"] == "rule"] == [blocked]
+
+
+@pytest.mark.tier("release")
+async def test_a_rule_that_asks_a_person_is_not_said_to_refuse_everything(tmp_path):
+    async with granted(tmp_path) as (cluster, member, _):
+        asking = rules.RuleSet("open", ("rows",), (), (), rules.Otherwise(rules.Outcome.ASK, ""))
+
+        await say(cluster, M1, "rules", "deploy", rules.Deploy(asking))
+
+        [rule] = [each for each in await member.permits.list() if each["kind"] == "rule"]
+        assert "grant nothing to m2. They refuse its requests, or leave them to a person." in str(rule)

@@ -153,6 +153,8 @@ async def test_forms_lead_from_an_agreement_to_the_deletion_statement(sites):
         assert "2098-12-31" in await owner.confirm_as_second()
         form = await recipient.page(path)
         assert "download Versions 2 Until 2098-12-31 Beneficiaries m1, m2 Agreement" in text_of(form)
+        for site in (owner, recipient):
+            assert f'<a href="{path}">m2 for m1/rows</a>' in await site.page(agreement_path)
 
         question, outcome = await recipient.submit(form, "sharing.fetch")
         assert question != outcome
@@ -169,6 +171,7 @@ async def test_forms_lead_from_an_agreement_to_the_deletion_statement(sites):
         _, outcome = await owner.submit(await owner.page(agreement_path), "agreements.withdraw", browser=owner.approver)
         assert outside[:8] in outcome
         assert "m2 has not stated" in await owner.page(path)
+        assert "m2 for m1/rows lapsed" in text_of(await owner.page(agreement_path))
 
         question, outcome = await recipient.submit(await recipient.page("/data"), "data.remove")
         assert "Delete permanently" in question

@@ -129,3 +129,34 @@ async def test_grant_of_a_suspended_member_is_blocked_in_page_and_command(tmp_pa
         assert "m4 is suspended" in await read(browser, f"/requests/{id_.hex()}")
         assert not ENGLISH.findall(await read(browser, f"/requests/{id_.hex()}", language="zh"))
         assert f"{id_.hex()[:8]} is blocked: m4 is suspended" in (await command(cluster, "data", "requests")).output
+
+
+@pytest.mark.tier("release")
+async def test_pages_show_the_granted_operations_and_all_that_a_revocation_ends(tmp_path):
+    async with (
+        Cluster(2, network="memory") as cluster,
+        dashboard(cluster) as (m1, _, browser),
+        dashboard(cluster, org="m2") as (m2, _, _),
+        Member(m1.folder.root) as owner,
+        Member(m2.folder.root) as requester,
+    ):
+        await add_rows(cluster, DATA, "age\n1\n", tmp_path)
+        asked = await requester.requests.ask(DATA, purpose="scoring", operation=["download", "statistics"])
+        await cluster.until_height(asked.height)
+        (request,) = await owner.requests.list()
+        assert "m1/rows waiting m2 scoring download, statistics" in await read(browser, "/data")
+
+        granted = await owner.requests.grant(request["id"], operations=["statistics"])
+        await cluster.until_height(granted.height)
+
+        assert "m1/rows granted m2 scoring statistics" in await read(browser, "/data")
+        forms = {
+            "requests.revoke": {"request": request["id"], "why": "Done."},
+            "sharing.unauthorize": {"name": DATA, "to": "m2"},
+        }
+        for action, form in forms.items():
+            question = await read(browser, f"/do/{action}", form)
+            assert "also loses its other grants" in question
+            assert "bars that member from automatic grants" in question
+        _, _, page = await browser.open("/data")
+        assert re.search('<summary>Revoke an authorization</summary>\\s*<form[^>]*"/do/sharing.unauthorize"', page)

@@ -52,7 +52,12 @@ def held_back(reach: Reach, item: Item) -> Iterator[tuple[OrgId | None, str]]:
             has_others = any(admits(reach.journal, permit, other, org) for other in permit.data)
             yield None if has_others else org, bar
         elif not may_allow(permit.terms, org):
-            yield org, Message.note("rule-refuses", "Its conditions refuse every request of {org}.", org=org)
+            reason = Message.note(
+                "rule-refuses",
+                "Its conditions grant nothing to {org}. They refuse its requests, or leave them to a person.",
+                org=org,
+            )
+            yield org, reason
 
 
 def remaining_access(

@@ -48,9 +48,10 @@ class Transfers:
         downloads = cast("list[data_shapes.Arrival]", await self._engine.arrivals())
         for download in downloads:
             grant = Digest(bytes.fromhex(download["basis"]))
-            if download["state"] == "here" and end_of(self._state, grant, now_ms(self._state)):
+            is_uncovered = Refusal.OTHER_VERSION.value in download["why"]
+            if (download["state"] == "here" or is_uncovered) and end_of(self._state, grant, now_ms(self._state)):
                 download["why"] = Message.of("its grant has ended")
-            elif Refusal.OTHER_VERSION.value in download["why"]:
+            elif is_uncovered:
                 download["why"] += self._alternative(download["data"], download["version"], grant)
             elif Refusal.DATA_RETIRED.value in download["why"]:
                 download["why"] += self._successor(download["data"], download["version"])

@@ -134,3 +134,17 @@ def test_an_outcome_links_to_the_advised_form_or_names_its_role(role, has_link):
 
     assert ('<a href="/permits?id=5be1c0de">Stop a permit</a>' in page) == has_link
     assert ("“Stop a permit” needs the role" in page) != has_link
+
+
+def test_links_with_one_label_show_their_ids():
+    state = {"user": User("ann", ("admin",))}
+    request = Request(
+        {"type": "http", "method": "GET", "path": "/", "query_string": b"", "headers": [], "state": state}
+    )
+    ids = ("5be1c0de", "77c28579")
+    facts = {"why": "", "remarks": [f"To end it, run: lepton permit stop {id_}" for id_ in ids], "back": "/"}
+
+    page = Pages(None, "east").render(request, "outcome.html", "Done", facts).body.decode()
+
+    for id_ in ids:
+        assert f'<a href="/permits?id={id_}">Stop a permit <code>{id_}</code></a>' in page

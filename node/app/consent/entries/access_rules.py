@@ -148,7 +148,7 @@ def is_barred(journal: Journal, data: str, org: OrgId) -> bool:
 
 @lru_cache(CACHED_MAX)
 def may_allow(terms: bytes, org: OrgId) -> bool:
-    """For reports: False if a rule refuses this requester by its name alone. Other conditions may go either way."""
+    """For reports: False if this requester's name alone rules out a grant. Other conditions may go either way."""
     rule_set = decode(rules.RuleSet, terms)
     language = Language({"requester": VARIABLES["requester"]})
     for line in rule_set.lines:
