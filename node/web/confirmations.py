@@ -158,6 +158,8 @@ async def _current_effects(request: Request, action: str, arguments: Mapping[str
     member = request.app.state.member
     if action == "jobs.stop":
         return (stop_effect(await member.jobs.get(arguments["job"])),)
+    if action == "permits.stop" and await _is_active_grant(member, arguments["permit"]):
+        return _ENDS_ALL_ACCESS
     if action == "permits.stop_data":
         return await _ended_uses(member, arguments["name"])
     if action == "network.support" and (await member.network.motion(arguments["motion"]))["kind"] == "upgrade":
@@ -168,6 +170,14 @@ async def _current_effects(request: Request, action: str, arguments: Mapping[str
         count = sum(each.task.hex().startswith(arguments["task"]) for each in held)
         return (Message.of("Results that wait for review now: {count}.", count=count),)
     return ()
+
+
+async def _is_active_grant(member: Member, id_: str) -> bool:
+    try:
+        permits = await member.permits.list()
+    except EXPLAINED:
+        return False  # A stop must also work if the permits cannot be listed.
+    return any(one["id"].startswith(id_) and (one["kind"], one["state"]) == ("grant", "active") for one in permits)
 
 
 async def _ended_uses(member: Member, data: str) -> tuple[str, ...]:

@@ -53,6 +53,7 @@ async def test_contract_shows_the_version_in_force_and_can_be_stopped_while_it_r
         form = preset((await browser.open("/contracts/m1/rows"))[2], "permits.stop")
         _, _, question = await browser.open("/do/permits.stop", form)
         assert "automatic grants by rows" in re.search("<h1>.*</h1>", question)[0]
+        assert "loses its other grants" not in question
         await browser.open("/do/permits.stop", preset(question))
         await cluster.until(lambda: not cluster["m1"].up.backend.status()["withdrawals"])
         await assert_shown("closed", 3)
@@ -152,6 +153,7 @@ async def test_pages_show_the_granted_operations_and_all_that_a_revocation_ends(
         assert "m1/rows granted m2 scoring statistics" in await read(browser, "/data")
         forms = {
             "requests.revoke": {"request": request["id"], "why": "Done."},
+            "permits.stop": {"permit": request["id"]},
             "sharing.unauthorize": {"name": DATA, "to": "m2"},
         }
         for action, form in forms.items():
