@@ -88,3 +88,7 @@ def test_every_translated_sentence_is_in_the_source():
     sentences = [key.lower().rpartition(": ")[2] for key in catalogue("zh", "texts") if SENTENCE.match(key)]
 
     assert [key for key in sentences if key not in literals and key not in source] == []
+
+
+def test_chinese_has_one_word_for_the_vault():
+    assert [key for key, text in entries("zh") if "保险库" in str(text)] == []
