@@ -20,7 +20,7 @@ from node.app.folder.data_links import IMPORT_FOLDER
 from node.app.folder.settings import Folder
 from node.app.text.query_text import query_text
 from node.app.text.timestamps import iso
-from node.app.text.words import word
+from node.app.text.words import word, words
 from node.base.messages import Message, plain
 from node.base.table_formats import table_stem
 from node.base.text import is_text
@@ -226,7 +226,7 @@ def subject_text(fields: Mapping[str, Any]) -> str:
 def detail_rows(fields: Mapping[str, Any]) -> list[tuple[str, str]]:
     """The labels and texts of the fields that an entry shows only among its details."""
     return [
-        (_LABELS.get(name, name.replace("_", " ")), _text(value))
+        (_LABELS.get(name, name.replace("_", " ")), _detail(name, value))
         for name, value in fields.items()
         if name not in _HIDDEN and value not in (None, "", [])
     ]
@@ -245,6 +245,14 @@ def as_csv(entries: Iterable[AuditEntry]) -> Iterator[bytes]:
         columns = (escape_formulas(pa.array(cells, pa.string()))[0].to_pylist() for cells in zip(*batch, strict=True))
         csv.writer(text := io.StringIO()).writerows(zip(*columns, strict=True))
         yield text.getvalue().encode()
+
+
+def _detail(name: str, value: object) -> str:
+    """Lepton's fixed words are marked, so that a page can translate them."""
+    text = _text(value)
+    if name in ("kind", "note", "operation"):
+        return words(text.split(", "))
+    return text
 
 
 @lru_cache(maxsize=1024)
