@@ -59,6 +59,10 @@ async def test_a_study_is_approved_and_its_results_are_read(open_link, tmp_path)
             for name, path in pages.items():
                 await page.goto(f"{owner.address}{path}?language={language}")
                 await owner.look(f"{name}-{width}")
+        await page.goto(owner.address + pages["study"])
+        await page.locator(".queries code.query").first.evaluate("code => code.append(' + age:sex'.repeat(50))")
+        assert await page.locator(".queries").evaluate("table => table.offsetWidth <= table.parentElement.clientWidth")
+        await page.goto(owner.address + pages["glm"])
         async with page.expect_download() as download:
             await page.get_by_role("link", name="Download verifiable page").click()
         await (await download.value).save_as(saved := tmp_path / "fit.html")
