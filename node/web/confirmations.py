@@ -9,6 +9,7 @@ the user is asked again. Programs that use the HTTP API are never asked these qu
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
@@ -92,7 +93,11 @@ WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "sharing.unauthorize": ("End this member's access to {name}?", *_ENDS_ALL_ACCESS, _NOT_RECALLED, _PUBLIC),
     "stats.cancel": ("Cancel the query “{name}”?", "It still counts against the quota.", _PUBLIC),
     "stats.refuse": ("Refuse the query “{name}”?", _PUBLIC),
-    "studies.propose": ("Propose the study “{name}”?", _PUBLIC),
+    "studies.propose": (
+        "Propose the study “{name}”?",
+        "The study includes its columns' levels, ranges and missing codes, which a draft takes from your rows.",
+        _PUBLIC,
+    ),
     "studies.refuse": ("Refuse the study “{name}”?", _PUBLIC),
     "studies.withdraw": ("Withdraw from the study “{name}”?", _PUBLIC),
     "tasks.approve": ("Approve the task “{name}”?", _ANY_WORK),
@@ -224,8 +229,7 @@ async def _fetch_question(member: Member, action: str, arguments: Mapping[str, A
 
 async def _subject(member: Member, action: str, arguments: Mapping[str, Any]) -> _Subject:
     field = next(iter(OPERATIONS[action].form_fields().required), "")
-    # A held job's permit has the job's id.
-    describe = _job if action == "permits.accept" else SUBJECTS.get(field)
+    describe = _SUBJECTS_OF_ACTIONS.get(action) or SUBJECTS.get(field)
     if describe is None:
         return (await member.status())["org"], {}
     return await describe(member, str(arguments[field]))
@@ -328,13 +332,30 @@ async def _card(member: Member, card: str) -> _Subject:
 
 
 async def _file(member: Member, path: str) -> _Subject:
-    """A job or study file. The client's method reports what is wrong with it."""
+    """A job file. The client's method reports what is wrong with it."""
     file = Path(path)
     name = file.name
     with suppress(ValueError, *EXPLAINED):
         content = await run_in_thread(lambda: read_config(file))
         name = str(parse_toml(content.decode("utf-8-sig")).get("name", name))
     return name, {"File": file.name}
+
+
+async def _study_file(member: Member, path: str) -> _Subject:
+    """No other page shows the terms before they are published. Raises `StudyFileError`."""
+    # The first import takes too long for the event loop.
+    files = await run_in_thread(lambda: import_module("node.app.authoring.files.studyfile"))
+    study = await run_in_thread(lambda: files.read_study_file(Path(path)))
+    return study.name, {
+        "File": Path(path).name,
+        "Purpose": study.purpose,
+        "Data owners": ", ".join(study.owners) or word("all members"),
+        "Analysts": ", ".join(study.analysts) or (await member.status())["org"],
+        "Columns": ", ".join(study.plan.columns),
+        "Disclosure rules": word(study.plan.disclosure),
+        "Quota": str(study.quota),
+        "Expires": study.expires.isoformat(),
+    }
 
 
 SUBJECTS: Final[Mapping[str, Callable[[Member, str], Awaitable[_Subject]]]] = {
@@ -355,3 +376,8 @@ SUBJECTS: Final[Mapping[str, Callable[[Member, str], Awaitable[_Subject]]]] = {
     "task": _task,
 }
 """Describes an action's object, by the name of its field. Without such a field, the object is this member."""
+_SUBJECTS_OF_ACTIONS: Final[Mapping[str, Callable[[Member, str], Awaitable[_Subject]]]] = {
+    "permits.accept": _job,  # A held job's permit has the job's id.
+    "studies.propose": _study_file,
+}
+"""For actions whose field's name doesn't say what their object is."""

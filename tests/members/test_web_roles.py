@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import tomllib
 from http.client import HTTPConnection
 
 import pytest
@@ -185,13 +186,19 @@ async def test_an_analyst_is_assigned_to_its_proposal_which_still_needs_an_appro
         async with Member(m1.folder.root) as admin:
             text = await admin.studies.file((await net.propose()).hex())
 
-        _, _, error = await ann.confirm("/do/studies.propose", {"file@": await upload(ann, "bad.toml", b"{")})
+        _, _, error = await ann.open("/do/studies.propose", {"file@": await upload(ann, "bad.toml", b"{")})
+        _, _, question = await ann.open("/do/studies.propose", {"file@": await upload(ann, "s.toml", text)})
         _, headers, _ = await ann.confirm(
             "/do/studies.propose", {"file@": await upload(ann, "s.toml", text), "_back": "/{id}"}
         )
 
         study = headers["Location"][1:]
         assert ">bad.toml is not valid TOML" in error
+        shown = dict(re.findall("<dt>(.*?)</dt><dd>(.*?)</dd>", question))
+        terms = tomllib.loads(text)
+        assert shown["Columns"].split(", ") == list(terms["columns"])
+        assert (shown["Purpose"], shown["Expires"]) == (terms["purpose"], str(terms["expires"]))
+        assert (shown["Data owners"], shown["Disclosure rules"]) == ("m1", "guarded")
         assert Users(m1.folder).get("ann").assigned == (study,)
         assert net.read("m1", "study", study=study)["awaited"] == ["m1"]
         assert (await ann.open("/do/studies.approve", {"study": study}))[0] == 403

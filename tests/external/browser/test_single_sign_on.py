@@ -132,7 +132,6 @@ async def test_a_person_follows_a_mail_signs_in_works_and_signs_out(site, visito
     await form.locator("[type=file]").set_input_files(study)
     assert visitor.faults == []
     await form.get_by_role("button", name="Propose").click()
-    await page.get_by_role("button", name="Yes", exact=True).click()
     await page.get_by_text("study.toml").wait_for()
 
     await page.get_by_role("button", name="Sign out").click()

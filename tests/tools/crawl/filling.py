@@ -24,9 +24,11 @@ VALUES = {
 """By field name, for fields that are required and empty."""
 CHOICES = ("disease", "patients", f"{OWNER}/patients")
 """The options that are preferred to the first."""
+STUDY = f'name = "队列"\npurpose = "{PURPOSE}"\nexpires = 2999-01-01\n[columns.disease]\nlevels = ["0", "1"]\n'
 FILES = {
     "jobs.propose": ("job.json", job_text(NEURAL)),
     "resources.offer": ("offer.toml", OFFER),
+    "studies.propose": ("study.toml", STUDY),
 }
 """By operation. All others get a table, which tests the error page of those that want something else."""
 
