@@ -220,11 +220,17 @@ async def _voters(member: Member) -> list[str]:
     return [entry["org"] for entry in (await member.network.members())["members"] if entry["votes"]]
 
 
+async def _purposes(member: Member, participants: Sequence[str]) -> list[str]:
+    descriptions = [entry["description"] for entry in await member.data.list() if entry["owner"] in participants]
+    return sorted({one["purpose"] for one in descriptions if one and one["purpose"]})
+
+
 async def _form(request: Request, member: Member, draft: Draft) -> dict[str, Any]:
     remedies = controls_for(draft.error, "jobs.new")
     return {
         "draft": draft,
         "voters": await _voters(member),
+        "purposes": await _purposes(member, draft.participants),
         "remedies": remedies,
         "header_finding": HEADER_FINDING,
         "needs_upload": _needs_upload(request, draft),

@@ -190,6 +190,7 @@ async def comparison(member: Member, request: Request) -> PageData:
         "Compare jobs",
         {
             "rows": [(job, metrics, charts.comparable(job, metrics).get(shown or "", {})) for job, metrics in jobs],
+            "own_scores": {job["id"]: own_score(job, translate) for job, _ in jobs if job["state"] == "done"},
             "timings": await read_timings(folder, list(found)),
             "chart": None if shown is None else charts.comparison_chart(jobs, shown, translate),
             "choices": [

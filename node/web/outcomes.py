@@ -78,7 +78,10 @@ def result_score(job: Job, translate: Translations) -> Score | None:
 def own_score(job: Job, translate: Translations) -> Score | None:
     """The headline model's score on this member's rows, with the standard error that `lepton job show` prints."""
     best = headline(job)
-    here = None if best is None or best.entry is None else best.entry["here"]
+    entry = None if best is None else best.entry
+    if job["boosting"] and job["state"] == "done":
+        entry = next(iter(job["figures"]), None)  # A tree job has one model.
+    here = None if entry is None else entry["here"]
     if not here or here["headline"] is None:
         return None
     spec = JobSpec.from_json(job["recipe"])

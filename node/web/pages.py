@@ -179,7 +179,7 @@ class Pages:
         if is_api(request):
             kind = HTTPStatus(status).phrase.replace(" ", "")
             return JSONResponse({"error": {"type": kind, "message": text}}, status)
-        return self.render(request, "notice.html", text, {"status": status}, status)
+        return self.render(request, "notice.html", text, {"status": status, "path": request.scope["path"]}, status)
 
     def clear_cache(self) -> None:
         """Clear the cache, so that pages reflect an action that was just taken."""

@@ -91,6 +91,11 @@ async def test_every_view_counts_boosting_rounds_and_has_one_model(tmp_path, cap
     assert f"{trained} / 300" in listing
     assert re.search(rf"{boosting['validation_loss']:.3f} <span[^>]*>[^<]*, pooled<", models_page)
     assert f'<td class="n">{best}</td>' in comparison
+    here = job["figures"][0]["here"]
+    own = f"{here['auc']:.3f} ± {here['auc_error']:.3f}"
+    assert f"<dt>AUC, this member</dt><dd>{own}</dd>" in page
+    assert f"score comes from {here['rows']} validation rows." in page
+    assert f'{own} <span class="quiet">on {here["rows"]} validation rows' in comparison
 
     assert (verified.is_trees, verified.model_checked) == (True, True)
     gauges = {metric.name: [sample.value for sample in metric.samples] for metric in _quality(status, job)}

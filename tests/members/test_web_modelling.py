@@ -154,6 +154,21 @@ async def test_an_analyst_drafts_from_an_upload_and_is_assigned_to_the_proposal(
         assert "has been proposed" in (await ann.open("/do/jobs.propose_draft", fields))[2]
 
 
+@pytest.mark.tier("release")
+async def test_a_draft_names_the_registered_purposes_and_leads_to_the_jobs_once_it_is_proposed(tmp_path):
+    async with member_with_rows(tmp_path) as (cluster, _, _, ann):
+        root = cluster["m1"].folder.root
+        async with Member(root) as client:
+            await client.data.add(root / "data/rows.csv", "visits", label="Visits", purpose="quality control")
+        form, review = await submit(ann, {"upload@": await upload(ann, "own.csv", OWN), "label": "ill"})
+
+        await ann.open("/do/jobs.propose_draft", form | {"label": "ill", "text": job_text(review)})
+        status, _, gone = await ann.open(f"/jobs/new/{form['draft']}/review")
+
+        assert "are registered for these purposes: quality control." in review
+        assert (status, '<a href="/jobs">Back to the training jobs</a>' in gone) == (404, True)
+
+
 async def test_drafting_again_keeps_the_ticks_and_replaces_edits_only_if_they_are_discarded(tmp_path):
     async with member_with_rows(tmp_path) as (_, _, _, ann):
         form = await reviewed(ann) | {"without[]": "ward", "name": "Second"}
