@@ -11,7 +11,7 @@ import pytest
 from tests.tools import ROOT
 from tests.tools.suites.command import parse, pytest_arguments
 
-pytestmark = pytest.mark.tier("ci")
+pytestmark = pytest.mark.tier("release")
 
 # The markers in these files are written with TIER, so that they don't count as markers of this file.
 MIXED = """
@@ -75,7 +75,6 @@ def test_each_test_is_in_exactly_one_tier(checkout):
     assert release == {("unit", "variant[1]"), ("new", "variant[1]")}
 
 
-@pytest.mark.tier("release")
 def test_files_of_later_tiers_are_not_imported(checkout):
     checkout.write("tests/unit/test_it.py", "def test_it(): ...")
     checkout.write("tests/unit/test_later.py", 'import pytest\npytestmark = TIER("ci")\nraise ImportError')
@@ -86,7 +85,6 @@ def test_files_of_later_tiers_are_not_imported(checkout):
 
 
 @pytest.mark.parametrize("marker", ['pytestmark = TIER("CI")', '@TIER("c" + "i")'])
-@pytest.mark.tier("release")
 def test_tier_that_the_text_does_not_show_is_rejected(checkout, marker):
     checkout.write("tests/unit/test_it.py", f"import pytest\n{marker}\ndef test_it(): ...")
 
@@ -97,7 +95,6 @@ def test_tier_that_the_text_does_not_show_is_rejected(checkout, marker):
 
 
 @pytest.mark.parametrize("workers", ["-n0", "-n1"])
-@pytest.mark.tier("release")
 def test_resumed_run_repeats_only_what_has_not_passed(checkout, workers):
     checkout.write("tests/unit/test_it.py", "def test_a(): ...\ndef test_b(): assert False\n")
     line = f"--suite release --progress={checkout.root / 'progress'} -rp {workers}"
@@ -107,7 +104,6 @@ def test_resumed_run_repeats_only_what_has_not_passed(checkout, workers):
     assert re.findall(r"PASSED \S+::(\w+)", checkout.run(line).stdout) == ["test_b"]
 
 
-@pytest.mark.tier("release")
 def test_run_starts_with_the_longest_file_and_reports_failures_at_once(checkout):
     for name in "ab":
         checkout.write(f"tests/test_{name}.py", f"def test_it(): raise ValueError('from {name}')")
@@ -119,7 +115,6 @@ def test_run_starts_with_the_longest_file_and_reports_failures_at_once(checkout)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
-@pytest.mark.tier("release")
 def test_record_includes_orphans_and_keeps_the_files_that_did_not_run(checkout):
     checkout.write("tests/test_orphan.py", ORPHAN)
     checkout.write("tests/test_other.py", "def test_it(): ...")
@@ -141,7 +136,6 @@ def test_record_includes_orphans_and_keeps_the_files_that_did_not_run(checkout):
     assert record["tests/test_other.py"] == 7
 
 
-@pytest.mark.tier("release")
 def test_part_of_a_file_is_not_recorded(checkout):
     checkout.write("tests/test_it.py", "def test_it(): ...")
 
