@@ -99,7 +99,11 @@ class Cluster:
         """
         names = [f"m{number}" for number in range(1, members + 1)] if isinstance(members, int) else list(members)
         self._cleanup = contextlib.ExitStack()
-        self._root = folder or Path(self._cleanup.enter_context(tempfile.TemporaryDirectory(prefix="lepton-")))
+        if folder is None:
+            # A thread cannot be cancelled, so a stopped member may still finish a write while its folder is deleted.
+            temporary = tempfile.TemporaryDirectory(prefix="lepton-", ignore_cleanup_errors=True)
+            folder = Path(self._cleanup.enter_context(temporary))
+        self._root = folder
         self._extra_settings = settings
         self.members = {OrgId(name): self._new_member(name, tls_until_ms) for name in sorted(names)}
         self.memory = MemoryNetwork() if network == "memory" else None
