@@ -5,12 +5,12 @@ from collections import Counter
 
 import pytest
 
-from node.app.authoring.files.jobfile import RECIPE_BYTES_MAX
 from node.learning.data.features import statistics_of
 from node.learning.data.table import read_rows
 from node.learning.spec.open_categories import NAME_BYTES_MAX, limits_of, union
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import BLOB_BYTES_MAX, read_blob
+from node.ledger.contracts.training.types import RECIPE_BYTES_MAX
 from tests.tools.merchants import merchant_recipe, train_on, write_merchants
 
 pytestmark = pytest.mark.tier("ci")
