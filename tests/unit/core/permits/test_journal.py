@@ -33,6 +33,10 @@ def test_stops_since_a_length_include_those_that_a_permit_has_replaced():
     assert Journal([JOB, Stop(JOB.name), later, JOB]).stops_since(2) == [later]
 
 
+def test_names_since_a_length_are_those_of_later_permits_and_stops():
+    assert Journal([JOB, BUDGET, Stop(JOB.name)]).names_since(1) == [BUDGET.name, JOB.name]
+
+
 def test_stop_creates_no_permit():
     assert Journal([Stop(JOB.name, limit=5), Stop(JOB.name, keeps_results=True)]).last(JOB.name) is None
 
