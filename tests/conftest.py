@@ -10,6 +10,7 @@ import structlog
 from hypothesis import HealthCheck, settings
 
 from node.base.collector import permanent_imports
+from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE
 from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import FORK_SCRIPTS_VARIABLE, FORK_TASKS_VARIABLE, LAUNCHER
 from tests.tools.suites import selection
@@ -58,9 +59,13 @@ def pytest_runtest_setup(item):
     LAUNCHER.is_enabled = sys.platform == "linux" and may_fork and item.get_closest_marker("real_exec") is None
 
 
-def pytest_runtest_teardown():
+def pytest_runtest_teardown(item, nextitem):
     # With the daemon's configuration, loggers cache their processors, and `capture_logs` then misses their lines.
     structlog.reset_defaults()
+    if nextitem is None or nextitem.path != item.path:
+        # A worker sets these for its own process. If it ran in this one, the next file's processes would inherit them.
+        os.environ.pop(EVALUATION_VARIABLE, None)
+        os.environ.pop(ROUNDS_VARIABLE, None)
 
 
 @pytest.fixture(scope="session")
