@@ -1,4 +1,4 @@
-"""Measures the updates of a dry run, whoever trains them. This module must not import torch."""
+"""Measures the updates of a dry run, for every backend. This module must not import torch."""
 
 import math
 import time
