@@ -1,5 +1,6 @@
 """The data that a user can choose from, to approve a job or a study, to draft a job, or to predict."""
 
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from starlette.requests import Request
@@ -15,6 +16,16 @@ DATA_CHOICES_MAX = 500
 async def usable_data_sets(member: Member, org: str) -> list[str]:
     """The data sets that this member owns or has fetched."""
     return [entry["data"] for entry in await member.data.list() if entry["owner"] == org or entry["here"]]
+
+
+async def fitting_data_set(member: Member, usable: Sequence[str], columns: Collection[str]) -> str:
+    """The only usable data set that has these columns, or whose columns are unpublished. Otherwise it is empty."""
+    fitting = []
+    for entry in await member.data.list():
+        names = {column["name"] for column in (entry["description"] or {}).get("columns", ())}
+        if entry["data"] in usable and (not names or names.issuperset(columns)):
+            fitting.append(entry["data"])
+    return fitting[0] if len(fitting) == 1 else ""
 
 
 def offered_paths(folder: Path, *, with_folders: bool = False) -> list[str]:

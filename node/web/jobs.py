@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 from starlette.requests import Request
 
 from node.api import InvalidArgument, Member
-from node.api.reviews.job import job_review
+from node.api.reviews.job import columns_read, job_review
 from node.api.shapes import Job, ModelVersion
 from node.app.consent.entries.holds import HELD_CODE
 from node.app.consent.lifecycle.environments import environment_names
@@ -32,7 +32,7 @@ from node.engine.training.sitting_out import OFFLINE_CODE
 from node.learning.spec.job import JobSpec
 from node.learning.spec.site_arguments import describe_bounds, listed_values
 from node.web import charts, recipes
-from node.web.approvals import offered_paths, stored_choices, usable_data_sets
+from node.web.approvals import fitting_data_set, offered_paths, stored_choices, usable_data_sets
 from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of
 from node.web.importances import read_importances
@@ -299,6 +299,7 @@ async def _approval(member: Member, request: Request, job: Job, org: str) -> dic
     return {
         "is_asked": is_asked,
         "usable": usable,
+        "fitting": await fitting_data_set(member, usable, columns_read(spec) if spec.has_columns else ()),
         "has_columns": spec.has_columns,
         "environments": await asyncio.to_thread(environment_names, folder) if spec.claims_program else [],
         "site_arguments": [

@@ -12,7 +12,7 @@ from node.app.text.presence import presence_of, why_shut_out
 from node.web.attention import decisions, self_check, warnings
 from node.web.connection_failures import connection_failure
 from node.web.i18n import Translations, language_of
-from node.web.outcomes import result_score, without_exact_metrics
+from node.web.outcomes import own_score, result_score, without_exact_metrics
 from node.web.pages import PageData
 from node.web.permissions import is_assigned, without_paths
 from node.web.rounds import read_timings
@@ -58,13 +58,16 @@ async def now(member: Member, request: Request) -> PageData:
 
 
 async def _result(member: Member, request: Request, job: JobSummary) -> dict[str, Any]:
-    """An ended job with the score that the user may see."""
+    """An ended job with the scores that the user may see."""
     if job["model"] is None:
-        return {"job": job, "score": None}
+        return {"job": job, "scores": []}
     details = await member.jobs.get(job["id"])
     if not may(request, "jobs.metrics", is_assigned=await is_assigned(request, "job", job["id"])):
         details = without_exact_metrics(details)
-    return {"job": job, "score": result_score(details, Translations(language_of(request)))}
+    translate = Translations(language_of(request))
+    # Trees and other models have different scores over all members, but the same one on this member's rows.
+    scores = dict.fromkeys((result_score(details, translate), own_score(details, translate)))
+    return {"job": job, "scores": [score for score in scores if score is not None]}
 
 
 def _members(status: Status, network: Membership) -> list[dict[str, Any]]:

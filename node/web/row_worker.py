@@ -6,7 +6,7 @@ The daemon has checked the user's permission. It never imports this module, whic
 import asyncio
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ from node.api.job_draft import Draft, default_texts
 from node.api.models import Predictions
 from node.app.authoring.drafts.columns import Input
 from node.app.consent.datasets.outdated import OUTDATED_CODES
+from node.app.text.scores import baseline_tables, metric_table, report_verdict
 from node.base.column_names import name_words, named_like_person_ids
 from node.base.errors import EXPLAINED
 from node.base.findings.acceptance import accepting
@@ -24,6 +25,7 @@ from node.base.messages import has_code, is_detail
 from node.base.read_hints import HEADER
 from node.base.table_formats import plain_suffix, table_kind
 from node.edge.rpc.actor import Actor, acting_as
+from node.learning.spec.job import JobSpec
 from node.tables import file_source, open_rows, parse_read_as
 from node.tables.reading import open_raw
 from node.web.i18n import Translations
@@ -71,14 +73,21 @@ async def draft(
 async def predict(
     member: Member, model: str, data: str, out: str, keep: Sequence[str] = (), **options: Any
 ) -> dict[str, Any]:
-    """Write the predictions of `lepton model predict` in the format of `data`. `out` lacks the file's suffix."""
+    """Write the predictions of `lepton model predict` in the format of `data`, and score them if it has the label.
+
+    `out` lacks the file's suffix.
+    """
     predictions = await member.models.predict(model, data, **options)
     file = Path(out + _suffix(predictions, data))
     read_as = options.get("read_as", ())
     remarks = predictions.write(data, file, read_as=read_as, keep=keep, keep_format=True)
     shown = {name: cells[:SHOWN_ROWS] for name, cells in list(predictions.columns.items())[:SHOWN_COLUMNS]}
     ids = _first_ids(predictions, file, read_as, keep) if shown else {}
+    evaluation = (
+        await _evaluation(member, model, data, options) if await _has_label(member, model, data, options) else {}
+    )
     return {
+        **evaluation,
         "file": file.name,
         "count": len(predictions.answers),
         "meanings": {name: predictions.meanings.get(name, "") for name in shown},
@@ -113,6 +122,28 @@ async def _reply(call: dict[str, Any]) -> dict[str, Any]:
         return {"error": str(error)}
     notes += result.pop("remarks", ())
     return {**result, "notes": notes}
+
+
+async def _has_label(member: Member, model: str, data: str, options: Mapping[str, Any]) -> bool:
+    spec = JobSpec.from_json((await member.jobs.get(model.partition("/")[0]))["recipe"])
+    if spec.loads_data:
+        return False  # Only the program knows what its files contain.
+    table = await columns(member, data, options.get("read_as", ()))
+    return spec.recipe.label_name in table["names"]
+
+
+async def _evaluation(member: Member, model: str, data: str, options: Mapping[str, Any]) -> dict[str, Any]:
+    """What `lepton model evaluate` says, or why it refuses. Labels that it cannot use don't cost the predictions."""
+    reading = {name: value for name, value in options.items() if name != "threshold"}
+    try:
+        report = await member.models.evaluate(model, data, **reading)
+    except EXPLAINED as error:
+        return {"why_unscored": str(error)}
+    return {
+        "verdict": report_verdict(report, "row"),
+        "score_tables": [metric_table(report), *baseline_tables(report.naive)],
+        "score_notes": list(report.notes),
+    }
 
 
 def _suffix(predictions: Predictions, data: str) -> str:

@@ -115,11 +115,21 @@ async def _predictions(
         reply = await run_worker(request, "predict", model=model, data=data, out=out, **options)
         token = request.app.state.uploads.keep_result(request.state.user, directory, reply["file"])
         on_failure.pop_all()
-    notes = [note for note in reply["notes"] if not is_detail(note)]
-    if not may(request, "data.notes"):
-        notes = _without_approved_codes(notes, options.get("missing", ()))
-    facts = {**reply, "notes": notes, "token": token, "source": Path(data).name, "remedies": (), **form}
+    notes = _shown_notes(request, reply["notes"], options)
+    score_notes = [note for note in _shown_notes(request, reply.get("score_notes", ()), options) if note not in notes]
+    why_unscored = without_paths(request, reply.get("why_unscored", ""))
+    facts = {**reply, "notes": notes, "score_notes": score_notes, "why_unscored": why_unscored}
+    facts |= {"token": token, "source": Path(data).name, **form}
+    facts["remedies"] = controls_for(why_unscored, "models.predict_here")
     return PageData("predictions.html", "Predictions", facts, is_assigned=True)
+
+
+def _shown_notes(request: Request, notes: Sequence[str], options: Mapping[str, Any]) -> list[str]:
+    shown = [without_paths(request, note) for note in notes if not is_detail(note)]
+    if not may(request, "data.notes"):
+        shown = _without_approved_codes(shown, options.get("missing", ()))
+    # Predicting and scoring both read the file.
+    return list(dict.fromkeys(shown))
 
 
 def _without_approved_codes(notes: Sequence[str], own_codes: Sequence[str]) -> list[str]:

@@ -20,7 +20,6 @@ from node.base.ml.ports import LearnerError
 from node.learning.spec.columns import Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import counted_noun
-from node.learning.spec.recipe import Recipe
 from node.learning.spec.shared_tables import SHARED_TABLES
 from node.learning.spec.site_arguments import describe_declared
 from node.learning.spec.statistics import waived_protections
@@ -42,7 +41,7 @@ def job_review(
     spec, recipe = JobSpec.from_json(job["recipe"]), None
     with suppress(LearnerError):
         recipe = spec.recipe
-    columns = [] if recipe is None or spec.claims_program else _columns(spec, recipe)
+    columns = [] if spec.claims_program else columns_read(spec)
     reads_all = Message.note("review-program-reads", "The job's program can read all rows and columns.")
     used = columns_used(columns) if columns else reads_all
     warnings = [*notes]
@@ -83,8 +82,12 @@ def _protection_findings(sentences: Mapping[str, str]) -> list[str]:
     return [Message.finding("protection-limited", "{limits}", limits=Message(" ").join(limits))]
 
 
-def _columns(spec: JobSpec, recipe: Recipe) -> list[str]:
-    """Every column that the job reads, also those that are not inputs of the model."""
+def columns_read(spec: JobSpec) -> list[str]:
+    """Every column that the job reads, also those that are not inputs of the model. Empty if that is unknown."""
+    try:
+        recipe = spec.recipe
+    except LearnerError:
+        return []
     event = recipe.label.event if isinstance(recipe.label, Survival) else None
     unit = None if recipe.privacy is None else recipe.privacy.unit
     inputs = [column.name for column in recipe.columns]

@@ -6,11 +6,11 @@ from typing import Annotated
 
 import typer
 
+from node.app.text.scores import TOO_FEW_ROWS, metric_names, metric_title, with_error
 from node.app.text.units import counted
 from node.cli.basics import Accept, Json, print_json, print_note, print_table, print_text
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
-from node.cli.models.evaluation import TOO_FEW_ROWS, metric_names, metric_title, with_error
 from node.learning.evaluation.reports import TrainingOverlap, VersionComparison
 
 _MODEL_HELP = "a job id or prefix, with an optional /ROUND, or a .safetensors file."

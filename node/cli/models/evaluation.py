@@ -7,37 +7,21 @@ from typing import Annotated
 import typer
 from rich.text import Text
 
+from node.app.text.scores import TOO_FEW_ROWS, metric_names, metric_table, metric_title, report_verdict, with_error
 from node.app.text.terminal import plain_console
 from node.app.text.units import counted
-from node.base.ml.metrics import C_INDEX, REPORTED_ROWS_MIN, format_metric
+from node.base.ml.metrics import C_INDEX
 from node.cli.basics import Accept, Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.naive import print_naive
-from node.cli.jobs.verdict import with_verdict
 from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_command, model_source
-from node.learning.evaluation.reports import MODEL_TITLES, NAIVE_METRIC_TITLES, Estimate, ModelComparison, ModelReport
+from node.learning.evaluation.reports import MODEL_TITLES, ModelComparison
 from node.ledger.contracts.training import ROUNDS_MAX
 
 FINE_TUNED_CAVEAT = (
     "It is not the model that the network agreed on. It is not differentially private, and can reveal the rows that "
     "it was fine-tuned on."
-)
-_METRIC_TITLES = {
-    **NAIVE_METRIC_TITLES,
-    "f1": "F1",
-    "log_loss": "log loss",
-    "calibration_error": "calibration error",
-    "average_precision": "average precision",
-    "average_precision_first": "average precision, first class",
-    "rmse": "RMSE",
-    "weighted_log_loss": "weighted log loss",
-    "weighted_rmse": "weighted RMSE",
-    C_INDEX: "C-index",
-}
-TOO_FEW_ROWS = (
-    "A reliable result needs at least 50 rows, including 10 of each class or 10 events. If the job groups rows, for "
-    "example by patient, it also needs 20 groups."
 )
 
 Since = Annotated[
@@ -105,7 +89,7 @@ def evaluate(
         ),
     )
     if not json:
-        print_text(_verdict(report, "row" if data else "validation row"))
+        print_text(report_verdict(report, "row" if data else "validation row"))
     # Only a model that Lepton has scored by its predictions has these. A script's model cannot predict.
     if not json and (report.roc or report.naive or report.metric == C_INDEX):
         print_text(f"If you are satisfied, use it with: {model_command('predict', model, version)} --data FILE")
@@ -114,8 +98,7 @@ def evaluate(
     if json:
         print_json(asdict(report))
         return
-    rows = [(metric_title(name), with_error(report.metrics.get(name))) for name in metric_names(report)]
-    print_table("", ["metric", "value ± standard error"], rows)
+    print_table(*metric_table(report))
     print_naive(report.naive)
     if (coverage := report.coverage) is not None:
         print_text(
@@ -188,19 +171,6 @@ def finetune(
     print_text(f"Saved the fine-tuned model to {path}. {FINE_TUNED_CAVEAT}")
 
 
-def _verdict(report: ModelReport, noun: str) -> str:
-    """The selection metric, and whether it is good."""
-    score = report.headline
-    text = f"{metric_title(report.metric)} on {counted(report.rows, noun)}: {with_error(score)}"
-    if score is None and report.rows >= REPORTED_ROWS_MIN and report.metric == "r_squared":
-        return f"{text}, because the label is constant in these rows. Judge the model by its errors below."
-    if score is None or not report.has_enough_rows:
-        return f"{text}. There are too few rows to evaluate the model reliably. {TOO_FEW_ROWS}"
-    return with_verdict(
-        text, report.metric, score.value, score.standard_error, maximize=report.maximize, naive=report.naive
-    )
-
-
 def _print_comparison(comparison: ModelComparison) -> None:
     reports, federated = comparison.reports, comparison.federated
     rows = [
@@ -219,30 +189,3 @@ def _print_comparison(comparison: ModelComparison) -> None:
     for difference in comparison.differences:
         size = with_error(difference.estimate)
         print_text(f"{difference.sentence} Difference in {metric_title(federated.metric)}: {size}.")
-
-
-def metric_names(report: ModelReport) -> list[str]:
-    """The selection metric, even if it is undefined, followed by the others."""
-    return list(dict.fromkeys((report.metric, *report.metrics)))
-
-
-def metric_title(metric: str) -> str:
-    """A metric's name in a table. A program's own metrics keep theirs."""
-    return _METRIC_TITLES.get(metric, metric)
-
-
-def with_error(estimate: Estimate | None) -> str:
-    """Such as `0.908 ± 0.040`."""
-    if estimate is None:
-        return "undefined"
-    if estimate.standard_error is None:
-        return _number(estimate.value)
-    if 1000 <= abs(estimate.value) < 1e9:
-        return f"{estimate.value:,.0f} ± {estimate.standard_error:,.0f}"
-    return f"{_number(estimate.value)} ± {_number(estimate.standard_error)}"
-
-
-def _number(value: float) -> str:
-    if 1000 <= abs(value) < 1e9:
-        return f"{value:,.0f}"
-    return f"{value:.3f}" if 0.001 <= abs(value) < 1 else format_metric(value)

@@ -9,13 +9,13 @@ import typer
 from node.api import InvalidArgument, Member
 from node.api.shapes import Job, JobSummary, ModelVersion
 from node.app.jobs.model_scores import kind_text, shown_score
+from node.app.text.scores import metric_title
 from node.app.text.timestamps import iso
 from node.base.ml.metrics import format_metric
 from node.cli.basics import Json, print_json, print_table, suggest
 from node.cli.common import call_member
 from node.cli.daemon import print_truncation_hint
 from node.cli.jobs.metrics import number
-from node.cli.models.evaluation import metric_title
 
 _DATE = "date (UTC)"
 

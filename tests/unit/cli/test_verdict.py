@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.cli.jobs.verdict import with_verdict
+from node.app.text.scores import with_verdict
 from node.learning.evaluation.reports import NaiveComparison, RuleScores
 
 

@@ -16,12 +16,14 @@ from node.api.reviews import summary
 from node.api.study import text as study_text
 from node.app.authoring.drafts.privacy import unit_warning
 from node.app.jobs import evaluation_text, protections, terms
+from node.app.text.scores import METRIC_TITLES
 from node.app.text.words import word
 from node.base.findings import scripts
 from node.base.findings.catalog import DECLARATIONS
 from node.base.findings.declaration import Outcome
 from node.base.messages import Message, recognize, without_label
 from node.engine.training.activities import ACTIVITIES
+from node.learning.evaluation.reports import RULE_TITLES
 from node.ledger.messages.endings import JOB_DEPARTURES, JOB_ENDINGS, UNEXPLAINED_LEAVE
 from node.tables import PersonColumn
 from node.web import charts, connection_failures, outcomes, remedies, sign_in
@@ -75,6 +77,7 @@ def english():
     texts |= {sentence for _, sentence in connection_failures.FAILURES} | {
         title for title, _ in charts.METRICS.values()
     }
+    texts |= {*METRIC_TITLES.values(), *RULE_TITLES.values()}
     texts |= {*remedies.FLAG_LABELS.values(), *remedies.FIELD_NAMES.values()}
     texts |= {place.label for place in remedies.PLACES.values()}
     texts |= {*remedies.LABELS.values(), *summary.LABELS, *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
