@@ -54,6 +54,41 @@ ADVICE: Final = {
     "advice-train-on-more": "Train a job on more rows.",
     "advice-huge-predictions": "Some predictions or labels are huge or not finite.",
     "advice-lower-rate": "Train with a lower learning rate.",
+    "advice-infinite-argument": "{term} is infinite or too large in some rows.",
+    "advice-make-missing": "Make them NA with ifelse().",
+    "advice-few-to-summarize": "Fewer than {k} rows have a value of {term} to summarize.",
+    "advice-delayed-entry": "Delayed entry needs 0 <= {entry} < {time}, which fails in some rows.",
+    "advice-correct-or-exclude": "Correct them, or exclude them with --where.",
+    "advice-infinite-times": "Column {column} has infinite times.",
+    "advice-imputed-undefined": (
+        "{term} is undefined for some imputed values, which can lie outside the observed range."
+    ),
+    "advice-define-everywhere": "Define it for all numbers, such as with -Inf and Inf as the outer breaks of cut().",
+    "advice-leave-out": "Leave it out.",
+    "advice-model-undefined": "The model is undefined for some rows: {needs}.",
+    "advice-leave-out-or-declare": "Leave those rows out with --where, or declare a missing code.",
+    "advice-rare-event-level": "Or another level of {column} is rare there, and the event is the first common one.",
+    "advice-other-curves-reveal": "Curves for the other levels would reveal their number.",
+    "advice-few-scores": (
+        "The model has only a few distinct scores, and its rare ones single out fewer than {k} rows."
+    ),
+    "advice-more-columns": "Train a model with more columns, or without the rare categories.",
+    "advice-too-large-for-model": "A site has values that are too large for this model.",
+    "advice-declare-in-study": "Declare them as `missing` codes in the study.",
+    "advice-infinite-term": "{term} is infinite in some rows, such as after a division by 0 or log(0).",
+    "advice-change-or-exclude": "Change it, or exclude those rows with --where.",
+    "advice-constant-outcome": (
+        "The outcome varies within no site, or cohort {cohort} is empty, or it includes or excludes fewer than {k} of"
+        " a site's rows."
+    ),
+    "advice-count-cohort": "Check it with `lepton stats count --cohort`.",
+    "advice-high-leverage": "One row has so high a leverage that HC{kind} would reveal it.",
+    "advice-own-fit-on-few": "A site's own fit would rest on fewer than {k} of its rows.",
+    "advice-no-meta-analysis": "Remove terms, use log() or sqrt() of a skewed column, or omit --meta-analysis.",
+    "advice-other-weights": "Choose another column with --weights.",
+    "advice-hidden-mean": "Table 1 hides the mean of {column}, which scale() would reveal.",
+    "advice-fewer-conditions": "Use fewer conditions, or omit the columns with many missing values.",
+    "advice-more-rows": "Train on more rows.",
     "advice-larger-cohort": "Choose a larger cohort with --cohort.",
     "advice-exclude-where": "Exclude them with --where.",
     "advice-other-column": "Use a larger cohort or another column; `{command}` shows the totals.",

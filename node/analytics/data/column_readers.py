@@ -24,7 +24,8 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.level_texts import OTHER, as_r_value
 from node.analytics.spec.names import LISTED_MAX, listed, option
-from node.analytics.spec.plan import LEVELS_MAX, CategoricalColumn, NumericColumn
+from node.analytics.spec.plan import CategoricalColumn, NumericColumn
+from node.analytics.spec.plan_columns import LEVELS_MAX
 from node.analytics.sums.frame import MISSING_CODE
 from node.base.messages import Message
 from node.tables import (

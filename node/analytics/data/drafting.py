@@ -39,9 +39,7 @@ from node.analytics.spec.level_texts import OTHER
 from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import (
     ALL,
-    CODES_MAX,
     K_DEFAULT,
-    LEVELS_MAX,
     SITE,
     SITE_IS_RESERVED,
     CategoricalColumn,
@@ -50,6 +48,7 @@ from node.analytics.spec.plan import (
     NumericColumn,
     parse_plan,
 )
+from node.analytics.spec.plan_columns import CODES_MAX, LEVELS_MAX
 from node.base.column_names import MEASUREMENT_WORDS, is_named_as_count
 from node.base.messages import Message
 from node.tables import (

@@ -7,7 +7,7 @@ from itertools import groupby, pairwise
 from node.analytics.data.choices import by_column
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
-from node.analytics.spec.plan import MAGNITUDE_MAX, TIME_GRID_MAX
+from node.analytics.spec.plan_columns import MAGNITUDE_MAX, TIME_GRID_MAX
 from node.base.extras import optional_imports
 from node.base.messages import Message
 

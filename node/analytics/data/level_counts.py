@@ -7,7 +7,7 @@ from typing import Any
 import pyarrow.compute as pc
 
 from node.analytics.data.values import is_marker
-from node.analytics.spec.plan import LEVELS_MAX
+from node.analytics.spec.plan_columns import LEVELS_MAX
 from node.tables import fold
 from node.tables.matcher import cell_texts, merged_spellings, merged_truths
 

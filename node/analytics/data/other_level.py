@@ -9,7 +9,8 @@ from node.analytics.data.values import is_marker
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.level_texts import OTHER, level_numbers
 from node.analytics.spec.names import LISTED_MAX, listed, option
-from node.analytics.spec.plan import CODES_MAX, LEVELS_MAX, CategoricalColumn
+from node.analytics.spec.plan import CategoricalColumn
+from node.analytics.spec.plan_columns import CODES_MAX, LEVELS_MAX
 from node.base.messages import Message
 from node.tables import is_customary_code
 from node.tables.matcher import Matcher

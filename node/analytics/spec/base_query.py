@@ -10,7 +10,8 @@ from node.analytics.spec.conditions import is_expression, parse_condition
 from node.analytics.spec.expressions.predictions import named_fits
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, parse_expression
 from node.analytics.spec.fields import Name, Strict, safe_text
-from node.analytics.spec.plan import LEVELS_MAX, Conditions
+from node.analytics.spec.plan import Conditions
+from node.analytics.spec.plan_columns import LEVELS_MAX
 
 EXPRESSIONS_MAX: Final = 32
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.expressions.syntax import parse_expression
+from node.base.messages import Message
 
 CONDITION_CHARACTERS_MAX = 1_000
 ORDERINGS = ("<", "<=", ">", ">=")
@@ -86,8 +87,11 @@ def parse_condition(text: str) -> Condition:
     if len(text) <= CONDITION_CHARACTERS_MAX and (match := _PRESENCE.fullmatch(text.strip())):
         return Condition(match["quoted"] or match["bare"].strip(), PRESENCE_TESTS[bool(match["negated"])], ())
     raise AnalyticsError(
-        f"invalid condition {text[:100]!r}: write one comparison for each condition, "
-        "such as age >= 65, sex == 'Female', stage in ['I', 'II'] or `BMI>30` == 1"
+        Message.of(
+            "invalid condition {text!r}: write one comparison for each condition, such as age >= 65, sex == "
+            "'Female', stage in ['I', 'II'] or `BMI>30` == 1",
+            text=text[:100],
+        )
     )
 
 

@@ -141,24 +141,34 @@ def with_expressions(plan: Plan, expressions: Collection[str]) -> Plan:
     for text in expressions:
         node = parse_expression(text)
         if str(node) != text or node.kind == "column" or not Resolver().resolve(node).reads_rows:
-            raise AnalyticsError(f"{node} cannot be a variable of a model. Write an expression of columns.")
+            raise AnalyticsError(
+                Message.of("{node} cannot be a variable of a model. Write an expression of columns.", node=node)
+            )
         source = str(Resolver(plan).resolve(basis_argument(node)))
         if text in plan.columns and plan.columns[text].expression != source:
-            raise AnalyticsError(f"{text} is also the name of a column. Write {quote(text)} for that, or I({text}).")
+            raise AnalyticsError(
+                Message.of(
+                    "{text} is also the name of a column. Write {quoted} for that, or I({text}).",
+                    text=text,
+                    quoted=quote(text),
+                )
+            )
         template = str(Resolver().resolve(basis_argument(node)))
         fields = inferred_fields(plan.columns, template) | {"expression": source}
         # A constant that happens to be whole must not turn a number into a category.
         if "levels" in fields and source != template:
             fields = inferred_fields(plan.columns, source)
         if fields.get("date"):
-            raise AnalyticsError(f"{basis_argument(node)} is a date. Subtract another date to get days.")
+            raise AnalyticsError(
+                Message.of("{node} is a date. Subtract another date to get days.", node=basis_argument(node))
+            )
         if isinstance(plan, ResolvedPlan) and text in plan.columns:
             continue  # It may have gained cut points.
         try:
             added[text] = _COLUMN.validate_python(fields | ({} if "levels" in fields else {"exposure": True}))
         except ValidationError as error:
             raise AnalyticsError(
-                f"{basis_argument(node)} has too many levels, or one that is empty or too long."
+                Message.of("{node} has too many levels, or one that is empty or too long.", node=basis_argument(node))
             ) from error
     return plan.model_copy(update={"columns": plan.columns | added}) if added else plan
 

@@ -6,6 +6,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, StringConstraints, ValidationInfo
 
+from node.base.messages import Message
 from node.base.text import unsafe_character
 
 NAME_CHARACTERS_MAX = 100
@@ -18,7 +19,7 @@ def safe_text(text: str, info: ValidationInfo) -> str:
     if info.context == ANSWERED:
         return text  # Which characters are printable depends on Python's version, but a page must verify on any.
     if character := unsafe_character(text):
-        raise ValueError(f"must not contain the control character {character}")
+        raise ValueError(Message.of("must not contain the control character {character}", character=character))
     return text
 
 
@@ -34,14 +35,14 @@ def is_name(text: str) -> bool:
 def ascending(values: tuple[float, ...]) -> tuple[float, ...]:
     """A validator for cut points and times."""
     if any(low >= high for low, high in pairwise(values)):
-        raise ValueError("must be in ascending order, without repeats")
+        raise ValueError(Message.of("must be in ascending order, without repeats"))
     return values
 
 
 def distinct(names: tuple[str, ...]) -> tuple[str, ...]:
     """A validator for lists of names."""
     if repeated := [name for name, count in Counter(names).items() if count > 1]:
-        raise ValueError(f"{repeated[0]!r} is listed twice")
+        raise ValueError(Message.of("{value!r} is listed twice", value=repeated[0]))
     return names
 
 

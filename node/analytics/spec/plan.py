@@ -20,126 +20,42 @@ from node.analytics.spec.expressions.arrays import np
 from node.analytics.spec.expressions.evaluation import Evaluator
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.guarded import Shape, level_shape, shape_of
-from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, PREDICTIONS, Node, parse_expression
+from node.analytics.spec.expressions.syntax import PREDICTIONS, Node, parse_expression
 from node.analytics.spec.expressions.values import Array, Value, date, logical, number
-from node.analytics.spec.fields import Name, Strict, ascending, distinct, safe_text
-from node.analytics.spec.landmarks import TimeUnit
+from node.analytics.spec.fields import Name, Strict, distinct, safe_text
 from node.analytics.spec.level_texts import is_logical, level_numbers
 from node.analytics.spec.names import listed, option, unknown, unknown_column
+from node.analytics.spec.plan_columns import CategoricalColumn as CategoricalColumn
+from node.analytics.spec.plan_columns import Column as Column
+from node.analytics.spec.plan_columns import NumericColumn as NumericColumn
 from node.base.errors import describe_errors
 from node.base.messages import Message, edited
 from node.base.ml.accounting import DEFAULT_DELTA, cost_of
 
 SITE = "site"
 """The name of the factor whose levels are the data owners. No column of a plan has this name."""
-SITE_IS_RESERVED = f"`{SITE}` is reserved for the data owners: rename the column in the data, such as to `{SITE}_name`"
+SITE_IS_RESERVED = Message.of(
+    "`site` is reserved for the data owners: rename the column in the data, such as to `site_name`"
+)
 ALL = "all"
 """The name of the cohort with every row."""
 
 PLAN_BYTES_MAX = 60 << 10
 COLUMNS_MAX = 256
 DERIVED_MAX = 64
-LEVELS_MAX = 256
-CUTS_MAX = 100
-TIME_GRID_MAX = 1_000
-CODES_MAX = 16
 COHORTS_MAX = 128
 CONDITIONS_MAX = 16
 K_DEFAULT = 5
 K_MIN = 3
 K_MAX = 1_000
-MAGNITUDE_MAX = 1e15
 EPSILON_MAX = 1_000
-RANGE_WIDTH_MIN = 1e-12
 
 
-# Adding zero turns -0.0 into 0.0, so that equal plans have one encoding.
-_Number = Annotated[float, Field(strict=True, ge=-MAGNITUDE_MAX, le=MAGNITUDE_MAX), AfterValidator(lambda x: x + 0.0)]
-_Codes = Annotated[tuple[Name, ...], Field(max_length=CODES_MAX), AfterValidator(distinct)]
 _Condition = Annotated[str, Field(max_length=CONDITION_CHARACTERS_MAX), AfterValidator(safe_text)]
-_Expression = Annotated[str, Field(max_length=CHARACTERS_MAX), AfterValidator(safe_text)]
 Conditions = Annotated[tuple[_Condition, ...], Field(max_length=CONDITIONS_MAX)]
 
 
 Disclosure = Literal["guarded", "exact", "private"]
-
-
-class NumericColumn(Strict):
-    """A column of numbers."""
-
-    kind: Literal["numeric"] = "numeric"
-    range: tuple[_Number, _Number] | None = None
-    """The public lower and upper bound, which a private study needs. Its means and models clip values to them."""
-    resolution: Annotated[float, Field(strict=True, ge=1e-12, le=1e12)] | None = None
-    """Every value is a multiple of this, and quantiles are searched on that grid. Without it, any float is valid."""
-    cuts: Annotated[tuple[_Number, ...], Field(max_length=CUTS_MAX), AfterValidator(ascending)] = ()
-    """Ascending edges of the histogram's bins, which are closed on the left. The outer bins are unbounded."""
-    time_grid: Annotated[tuple[_Number, ...], Field(max_length=TIME_GRID_MAX), AfterValidator(ascending)] = ()
-    """Ascending times at which Kaplan-Meier curves may step. Only columns with a grid are survival times."""
-    time_unit: TimeUnit | None = None
-    """Guarded curves are then published at its customary times first, such as 5 years. Needs protocol 8."""
-    exposure: StrictBool = False
-    """Whether `offset(log(column))` is permitted."""
-    missing: _Codes = ()
-    """Codes that stand for a missing value."""
-    boundary_knots: Annotated[tuple[_Number, ...], Field(max_length=2), AfterValidator(ascending)] = ()
-    """The default boundary knots of `ns()`. Without them, a formula with `knots` must state its own."""
-    date: StrictBool = False
-    """Whether it has dates. Queries cannot use those, but derived columns can."""
-    identifier: StrictBool = False
-    """Whether it has ids, as text or numbers. Results count them, but never show them. See
-    docs/statistics.md#repeated-rows."""
-    expression: _Expression = ""
-    """Derives the column from others, such as `weight / (height / 100)^2`. See docs/derived-columns.md."""
-    label: Name | None = None
-    """The column's name in tables and figures."""
-    unit: Name | None = None
-    """Follows the label in tables and figures, such as `mg/dL`. Approvals compare it with the data's schema."""
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if self.range is not None and self.range[1] - self.range[0] < RANGE_WIDTH_MIN:
-            raise ValueError("range must be a lower and a higher number, such as [0, 120]")
-        if len(self.boundary_knots) == 1:
-            raise ValueError("boundary_knots must be two numbers")
-        if self.identifier and (others := self.model_dump(exclude_defaults=True).keys() - {"identifier", "missing"}):
-            raise ValueError(f"an identifier can only have missing codes: remove {min(others)}")
-        if self.time_grid and self.time_grid[0] < 0:
-            raise ValueError("time_grid must not have negative times")
-        return self
-
-
-class CategoricalColumn(Strict):
-    """A column of categories. A column with only two values, such as 0 and 1, is categorical too."""
-
-    kind: Literal["categorical"] = "categorical"
-    levels: Annotated[tuple[Name, ...], Field(min_length=1, max_length=LEVELS_MAX), AfterValidator(distinct)]
-    """The first is the reference. Of two levels, the second is the outcome or event."""
-    missing: _Codes = ()
-    """Codes that stand for a missing value."""
-    checkbox: StrictBool = False
-    """Whether an empty cell means no, and a mark such as x means yes. The first two levels stand for those."""
-    open: StrictBool = False
-    """Whether each owner's approval adds the other levels that it has. Only for exact studies."""
-    expression: _Expression = ""
-    """Derives the column from others, such as `age >= 65`. See docs/derived-columns.md."""
-    r_class: Literal["factor", "character"] | None = None
-    """With `factor`, levels such as 1 to 4 are labels, not numbers. A derived column gets it from `expression`."""
-    label: Name | None = None
-    """The column's name in tables and figures."""
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if self.checkbox and len(self.levels) < 2:
-            raise ValueError('a checkbox needs two levels, such as ["no", "yes"]')
-        if self.open and (self.checkbox or self.expression):
-            raise ValueError("a checkbox or a derived column cannot be `open`: remove that line")
-        if both := [level for level in self.levels if level in self.missing]:
-            raise ValueError(f"{both[0]!r} is both a level and a missing code: remove one")
-        return self
-
-
-Column = Annotated[NumericColumn | CategoricalColumn, Field(discriminator="kind")]
 
 
 def is_identifier(column: Column | None) -> bool:
@@ -150,7 +66,9 @@ def is_identifier(column: Column | None) -> bool:
 def reject_identifier(columns: Mapping[str, Column], name: str) -> None:
     """Raise `AnalyticsError` if the column has ids."""
     if is_identifier(columns.get(name)):
-        raise AnalyticsError(f"{name!r} is an identifier, so only cluster(), (1 | id) and !duplicated() can use it")
+        raise AnalyticsError(
+            Message.of("{name!r} is an identifier, so only cluster(), (1 | id) and !duplicated() can use it", name=name)
+        )
 
 
 def column_numbers(column: Column | None) -> tuple[float, ...]:
@@ -176,7 +94,9 @@ def type_of(columns: Mapping[str, Column], node: Node) -> Value:
 
     def read(name: str) -> Value:
         if name == SITE:
-            raise AnalyticsError(f"An expression cannot use `{SITE}`. In a formula, write an interaction with it.")
+            raise AnalyticsError(
+                Message.of("An expression cannot use `{site}`. In a formula, write an interaction with it.", site=SITE)
+            )
         if name not in columns:
             raise AnalyticsError(unknown_column(name, list(columns)))
         reject_identifier(columns, name)
@@ -262,7 +182,9 @@ class Plan(Strict):
 
     def column(self, name: str) -> NumericColumn | CategoricalColumn:
         if name == SITE:
-            raise AnalyticsError(f"`{SITE}` stands for the data owners, and cannot be used here: choose a column")
+            raise AnalyticsError(
+                Message.of("`{site}` stands for the data owners, and cannot be used here: choose a column", site=SITE)
+            )
         if name not in self.columns:
             raise unknown("column", name, self.columns)
         return self.columns[name]
@@ -299,7 +221,9 @@ class Plan(Strict):
         """The index of a level."""
         levels = self.categorical(column).levels
         if name not in levels:
-            raise AnalyticsError(f"in {column!r}, {unknown('level', name, levels)}")
+            raise AnalyticsError(
+                Message.of("in {column!r}, {error}", column=column, error=unknown("level", name, levels))
+            )
         return levels.index(name)
 
     def cohort(self, name: str) -> Cohort:
@@ -322,13 +246,19 @@ class Plan(Strict):
     @model_validator(mode="after")
     def _check(self) -> Self:
         if SITE in self.columns:
-            raise ValueError(f"columns.{SITE}: {SITE_IS_RESERVED}")
+            raise ValueError(Message(f"columns.{SITE}: ", SITE_IS_RESERVED))
         if self.disclosure != "exact" and self.open_columns:
-            raise ValueError(f"columns.{self.open_columns[0]}: `open` needs an exact study: remove that line")
+            raise ValueError(
+                Message.of("columns.{name}: `open` needs an exact study: remove that line", name=self.open_columns[0])
+            )
         if self.disclosure != "exact" and self.declared_factors:
-            raise ValueError(f"columns.{self.declared_factors[0]}: `r_class` needs an exact study: remove that line")
+            raise ValueError(
+                Message.of(
+                    "columns.{name}: `r_class` needs an exact study: remove that line", name=self.declared_factors[0]
+                )
+            )
         if self.disclosure != "exact" and self.print_small_counts:
-            raise ValueError("`print_small_counts` needs an exact study: remove that line")
+            raise ValueError(Message.of("`print_small_counts` needs an exact study: remove that line"))
         self._check_derived()
         self._check_privacy()
         for name, cohort in self.cohorts.items():
@@ -338,7 +268,9 @@ class Plan(Strict):
                 for text in cohort.where:
                     self.check_condition(text, is_guarded=self.disclosure == "guarded")
                     if self.disclosure == "guarded" and parse_condition(text).operator in PRESENCE_TESTS:
-                        raise AnalyticsError(f"{text!r} needs an exact study; `complete` excludes missing values")
+                        raise AnalyticsError(
+                            Message.of("{text!r} needs an exact study; `complete` excludes missing values", text=text)
+                        )
             except AnalyticsError as error:
                 raise ValueError(Message.of("cohorts.{name}: {error}", name=name, error=error)) from error
         return self
@@ -346,16 +278,23 @@ class Plan(Strict):
     def _check_privacy(self) -> None:
         if self.disclosure != "private":
             if self.epsilon is not None or self.delta != DEFAULT_DELTA or self.unit is not None:
-                raise ValueError('epsilon, delta and unit need disclosure = "private"')
+                raise ValueError(Message.of('epsilon, delta and unit need disclosure = "private"'))
             return
         if self.epsilon is None:
-            raise ValueError("a private study needs epsilon, such as 4")
+            raise ValueError(Message.of("a private study needs epsilon, such as 4"))
         if not self.limit:
-            raise ValueError(f"epsilon: {self.epsilon:g} is too small to account for; use a larger epsilon or delta")
+            raise ValueError(
+                Message.of(
+                    "epsilon: {epsilon:g} is too small to account for; use a larger epsilon or delta",
+                    epsilon=self.epsilon,
+                )
+            )
         if self.per_site_rules or self.k != K_DEFAULT:
-            raise ValueError("a private study adds noise instead of hiding small cells: remove k and per_site_rules")
+            raise ValueError(
+                Message.of("a private study adds noise instead of hiding small cells: remove k and per_site_rules")
+            )
         if self.unit is not None and not is_identifier(self.columns.get(self.unit)):
-            raise ValueError(f"unit: {self.unit!r} must be a column with `identifier = true`")
+            raise ValueError(Message.of("unit: {unit!r} must be a column with `identifier = true`", unit=self.unit))
         if self.unit is not None and self.columns[self.unit].missing:
             raise ValueError(
                 Message.of(
@@ -368,15 +307,19 @@ class Plan(Strict):
         numeric = {name: own for name, own in self.columns.items() if isinstance(own, NumericColumn)}
         if unbounded := [name for name, own in numeric.items() if own.range is None and self.is_variable(name)]:
             raise ValueError(
-                f"a private study needs a public range for {listed(unbounded)}: write `range = [LOW, HIGH]` in the "
-                f"study file, or pass " + Message.option(option("--range", unbounded[0], "LOW,HIGH"))
+                Message.of(
+                    "a private study needs a public range for {columns}: write `range = [LOW, HIGH]` in the "
+                    "study file, or pass {option}",
+                    columns=listed(unbounded),
+                    option=Message.option(option("--range", unbounded[0], "LOW,HIGH")),
+                )
             )
 
     def _check_derived(self) -> None:
         """A derived column can read the table's columns, and those derived before it."""
         known = {name: column for name, column in self.columns.items() if not column.expression}
         if len(self.columns) - len(known) > DERIVED_MAX:
-            raise ValueError(f"a plan can have at most {DERIVED_MAX} derived columns")
+            raise ValueError(Message.of("a plan can have at most {limit} derived columns", limit=DERIVED_MAX))
         shapes: dict[str, Shape] = {}
         for name, column in self.columns.items():
             if not column.expression:
@@ -384,9 +327,15 @@ class Plan(Strict):
             try:
                 node = parse_expression(column.expression)
                 if node.calls(*PREDICTIONS):
-                    raise AnalyticsError("a derived column cannot use a fit: write the expression in the query")
+                    raise AnalyticsError(
+                        Message.of("a derived column cannot use a fit: write the expression in the query")
+                    )
                 if node.calls("cbind") or (self.disclosure == "private" and node.calls(*FACTOR_FUNCTIONS)):
-                    raise AnalyticsError(f"{node} cannot be a derived column of this study: use factor() and ifelse()")
+                    raise AnalyticsError(
+                        Message.of(
+                            "{node} cannot be a derived column of this study: use factor() and ifelse()", node=node
+                        )
+                    )
                 _check_fit(column, node, value := type_of(known, node))
                 if self.disclosure == "guarded" and isinstance(column, NumericColumn):
                     shapes[name] = shape_in(known, shapes, node)
@@ -409,9 +358,13 @@ class Plan(Strict):
         condition = parse_condition(text)
         if condition.deduplicates:
             if is_guarded or self.disclosure == "private":
-                raise AnalyticsError(f"{text} needs an exact study. Otherwise use a table with one row per person")
+                raise AnalyticsError(
+                    Message.of("{text} needs an exact study. Otherwise use a table with one row per person", text=text)
+                )
             if not is_identifier(self.column(condition.column)):
-                raise AnalyticsError(f"{text} needs a column of ids: declare it with only `identifier = true`")
+                raise AnalyticsError(
+                    Message.of("{text} needs a column of ids: declare it with only `identifier = true`", text=text)
+                )
             return
         for name in condition.columns:
             reject_identifier(self.columns, name)
@@ -421,23 +374,31 @@ class Plan(Strict):
             return
         if self.is_date(condition.column) != self.is_date(condition.other or ""):
             raise AnalyticsError(
-                "a condition can compare a date only with another date column, or in an exact study with a date such "
-                "as 2020-01-01. Otherwise derive a column such as "
-                "late = 'entry >= \"2020-01-01\"', and write late == TRUE"
+                Message.of(
+                    "a condition can compare a date only with another date column, or in an exact study with a "
+                    "date such as 2020-01-01. Otherwise derive a column such as late = 'entry >= \"2020-01-01\"', "
+                    "and write late == TRUE"
+                )
             )
         if isinstance(self.column(condition.column), NumericColumn):
             if condition.other is not None:
                 if not isinstance(self.columns.get(condition.other), NumericColumn):
                     raise AnalyticsError(
-                        f"{condition.other!r} is not a number or a numeric column: "
-                        "write one comparison for each condition"
+                        Message.of(
+                            "{other!r} is not a number or a numeric column: write one comparison for each condition",
+                            other=condition.other,
+                        )
                     )
             elif wrong := [value for value in condition.values if as_number(value) is None]:
-                raise AnalyticsError(f"{wrong[0]!r} is not a number: write one comparison for each condition")
+                raise AnalyticsError(
+                    Message.of("{value!r} is not a number: write one comparison for each condition", value=wrong[0])
+                )
         elif condition.operator in ORDERINGS:
             numbers = column_numbers(self.columns[condition.column])
             if is_guarded or not numbers or as_number(condition.values[0]) is None:
-                raise AnalyticsError(f"{condition.column!r} is categorical: list its levels with `in [...]`")
+                raise AnalyticsError(
+                    Message.of("{column!r} is categorical: list its levels with `in [...]`", column=condition.column)
+                )
         else:
             for value in condition.values:
                 self.level(condition.column, value)
@@ -445,15 +406,27 @@ class Plan(Strict):
 
 def _check_fit(column: Column, node: Node, value: Value) -> None:
     if not node.columns:
-        raise AnalyticsError(f"{node} uses no column")
+        raise AnalyticsError(Message.of("{node} uses no column", node=node))
     if column.missing or (isinstance(column, CategoricalColumn) and column.checkbox):
-        raise AnalyticsError("a derived column has no missing codes or checkbox: declare them for its inputs")
+        raise AnalyticsError(
+            Message.of("a derived column has no missing codes or checkbox: declare them for its inputs")
+        )
     if isinstance(column, NumericColumn):
         if value.kind == "text" or column.date != (value.kind == "date"):
-            raise AnalyticsError(f"{node} is of the kind {value.kind}: remove the keys other than `expression`")
+            raise AnalyticsError(
+                Message.of(
+                    "{node} is of the kind {kind}: remove the keys other than `expression`", node=node, kind=value.kind
+                )
+            )
     elif set(column.levels) != set(value.categories):
-        given = f"the levels {listed(value.categories)}" if value.categories else "no levels"
-        raise AnalyticsError(f"{node} has {given}: `levels` can only reorder them, so correct or remove it")
+        given = Message.of("no levels")
+        if value.categories:
+            given = Message.of("the levels {levels}", levels=listed(value.categories))
+        raise AnalyticsError(
+            Message.of(
+                "{node} has {given}: `levels` can only reorder them, so correct or remove it", node=node, given=given
+            )
+        )
 
 
 def parse_plan(fields: Mapping[str, Any]) -> Plan:
@@ -480,8 +453,13 @@ def plan_json(plan: Plan) -> bytes:
 def encode_plan(plan: Plan) -> bytes:
     """The plan for the ledger. Raises `AnalyticsError` if it is too long."""
     if len(encoded := plan_json(plan)) > PLAN_BYTES_MAX:
-        advice = "remove columns, cohorts or time grids"
-        raise AnalyticsError(f"the plan has {len(encoded):,} bytes, but may have {PLAN_BYTES_MAX:,}: {advice}")
+        raise AnalyticsError(
+            Message.of(
+                "the plan has {size:,} bytes, but may have {limit:,}: remove columns, cohorts or time grids",
+                size=len(encoded),
+                limit=PLAN_BYTES_MAX,
+            )
+        )
     return encoded
 
 

@@ -6,7 +6,7 @@ from pydantic import AfterValidator, Field, StrictBool
 
 from node.analytics.spec.base_query import ColumnQuery, Label
 from node.analytics.spec.fields import Name
-from node.analytics.spec.plan import MAGNITUDE_MAX
+from node.analytics.spec.plan_columns import MAGNITUDE_MAX
 
 TIMES_MAX: Final = 100
 STRATA_MAX: Final = 3

@@ -16,7 +16,8 @@ from node.analytics.data.values import in_r_order
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed, unknown
-from node.analytics.spec.plan import ALL, LEVELS_MAX, MAGNITUDE_MAX, SITE, SITE_IS_RESERVED
+from node.analytics.spec.plan import ALL, SITE, SITE_IS_RESERVED
+from node.analytics.spec.plan_columns import LEVELS_MAX, MAGNITUDE_MAX
 from node.app.authoring.files.studyfile import FILL_IN
 from node.app.text.member_lists import some_of
 from node.base.column_names import is_named_as_quantity, named_like_person_ids
