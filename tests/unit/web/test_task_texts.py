@@ -65,7 +65,7 @@ def test_a_page_shows_a_query_without_options():
 
 def test_a_page_shows_a_blocked_querys_advice_without_options():
     usual = QueryBlocked("3f9a", "cohort-size", VETOES["veto-cohort-size"].format(cohort="oldest", k=5))
-    other = QueryBlocked("3f9a", "invalid-values", "Correct them, or exclude them with --where.")
+    other = QueryBlocked("3f9a", "invalid-values", "Recode them, or exclude them with --where.")
 
     chinese = Translations("zh").message(with_page_advice(str(usual)))
 
