@@ -81,7 +81,7 @@ ADVICE: Final = {
         "The outcome varies within no site, or cohort {cohort} is empty, or it includes or excludes fewer than {k} of"
         " a site's rows."
     ),
-    "advice-count-cohort": "Check it with `lepton stats count --cohort`.",
+    "advice-count-cohort": "Check it with `{command}`.",
     "advice-high-leverage": "One row has so high a leverage that HC{kind} would reveal it.",
     "advice-own-fit-on-few": "A site's own fit would rest on fewer than {k} of its rows.",
     "advice-no-meta-analysis": "Remove terms, use log() or sqrt() of a skewed column, or omit --meta-analysis.",

@@ -99,7 +99,7 @@ async def test_an_approval_takes_only_what_is_in_the_data_folder(tmp_path):
         loader = await proposed(member, columns=[], model={"kind": "program", "source": "pass"})
 
         assert choices((await browser.open(f"/jobs/{job}"))[2]) == ["data/rows.csv"]
-        assert choices((await browser.open(f"/jobs/{loader}"))[2]) == ["data/scans", "data/rows.csv"]
+        assert choices((await browser.open(f"/jobs/{loader}"))[2]) == ["", "data/scans", "data/rows.csv"]
         for path in (str(outside), str(tmp_path), "beside.csv", "data/../beside.csv", "data/link.csv", "data", "\0"):
             status, _, text = await browser.open("/do/jobs.approve", {"job": job, "data": path})
             assert (status, "Choose a file or folder" in text) == (422, True), path

@@ -85,6 +85,7 @@ def test_each_sentence_of_advice_is_in_the_source_and_is_translated():
     written = "\n".join(texts).replace("{--cohort}", "--cohort")
     # These have other fields than the source's literals.
     assembled = {"advice-other-column", "advice-small-crosstab", "advice-cohort-few-events", "advice-group-few-events"}
+    assembled.add("advice-count-cohort")
 
     assert {code for code, text in ADVICE.items() if re.sub(r"{\w+}", "{}", text) not in written} == assembled
     assert ADVICE.keys() <= catalogue("zh", "messages").keys()
