@@ -23,6 +23,7 @@ from node.engine.training.access import why_no_access
 from node.engine.training.algorithms.chainable import Chainable, Sealable
 from node.engine.training.algorithms.interface import State
 from node.engine.training.chain_links import ChainLinks
+from node.engine.training.heartbeat import without_repeats
 from node.engine.training.job_cache import cached_query
 from node.engine.training.models import LeaveError, Models
 from node.engine.training.requests import ChainRequest
@@ -113,6 +114,8 @@ class ChainedSums:
         """Like `_drive`, on new links."""
         job, number, services = step.job, step.record.training_round, self.services
         peers = services.others(job.terms.participants)
+        # Each report wakes the engine, which then checks its consent to every job.
+        step = replace(step, watch=without_repeats(step.watch, services.clock))
         range_bytes = 4 * self._words_max(step) // len(keys)
         async with ChainLinks(job.id, number, peers, range_bytes, services.fetcher, services.entropy) as links:
             step.running.data.links = links

@@ -2,11 +2,13 @@
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 
 from node.base.ports import Clock
 from node.engine.exchange import Watch
 
 BEAT_S = 1.0
+REPEAT_AFTER_MS = 500
 QUEUE_LINE = "waiting in the queue"
 STEP_MS_MAX = 120_000
 """Heartbeats for a single step stop after this long, even if it still uses CPU time, unless it processes more bytes."""
@@ -87,3 +89,16 @@ class Heartbeat:
                 self._watch.waiting(QUEUE_LINE)
             await asyncio.sleep(BEAT_S)
         self._since_ms = self._clock.now().mono_ms
+
+
+def without_repeats(watch: Watch, clock: Clock) -> Watch:
+    """For work with many short steps, each of which begins with a heartbeat. A line passes twice a second at most."""
+    reported_ms: dict[str, int] = {}
+
+    def waiting(line: str) -> None:
+        now_ms = clock.now().mono_ms
+        if line not in reported_ms or now_ms >= reported_ms[line] + REPEAT_AFTER_MS:
+            reported_ms[line] = now_ms
+            watch.waiting(line)
+
+    return replace(watch, waiting=waiting)

@@ -60,14 +60,10 @@ class Loader:
         """Return the result of `load()`, which continues if the caller is cancelled. Raises `LearnerError`."""
         while job in self._loads:
             await asyncio.wait([self._loads[job].task])
-        task = asyncio.create_task(self._run_with_watchdog(job, load))
-        running = self._loads[job] = _Load(task)
-        task.add_done_callback(partial(self._ended, job))
-        self._events.on_loading(job, True)
-        try:
-            await asyncio.wait([task])
-        finally:
-            running.is_awaited = False
+        # Every round and every sum asks for its data. Once that is loaded, the task ends at once, and nobody is told.
+        task = asyncio.Task(self._run_with_watchdog(job, load), loop=asyncio.get_running_loop(), eager_start=True)
+        if not task.done():
+            await self._wait_for(job, task)
         if isinstance(error := task.exception(), LearnerError):
             # Raising the task's own error would tie the caller's frames, and their models, into a reference cycle.
             raise LearnerError(str(error)).with_crash(error.crash)
@@ -86,6 +82,15 @@ class Loader:
         await self.overruns.stop_all()
         for job in tuple(self._loads):
             await self.stop(job)
+
+    async def _wait_for(self, job: Digest, task: asyncio.Task[Any]) -> None:
+        running = self._loads[job] = _Load(task)
+        task.add_done_callback(partial(self._ended, job))
+        self._events.on_loading(job, True)
+        try:
+            await asyncio.wait([task])
+        finally:
+            running.is_awaited = False
 
     def _ended(self, job: Digest, task: asyncio.Task[Any]) -> None:
         is_awaited = self._loads.pop(job).is_awaited

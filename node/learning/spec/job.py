@@ -95,7 +95,7 @@ class JobSpec:
         except KeyError, RecursionError:
             return JobSpec.lenient(document)
 
-    @property
+    @cached_property
     def algorithm(self) -> str:
         """The name of the algorithm that runs the job. It may be one that this release doesn't have."""
         name = self._fields.get("algorithm")

@@ -18,7 +18,6 @@ from node.engine.obsolete import why_obsolete
 from node.engine.training.consent import Stop
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
-from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Task
@@ -102,10 +101,7 @@ class ConsentGate:
         """From the operator's call until the ledger removes this member, which it does a few blocks after the call."""
         if any(stored.withdrawal.contract == membership.NAME for stored in self.pending.stored):
             return True
-        state = self.pending.committed
-        members = members_at_head(state)
-        coming = membership.coming_members(view(state, membership.NAME), members)
-        return self.org in members.keys and self.org not in coming.keys
+        return self.pending.is_being_removed()
 
     def _is_withdrawn(self, job: JobView) -> bool:
         if job.study is not None and not job.active:

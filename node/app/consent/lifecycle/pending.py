@@ -14,9 +14,9 @@ from node.base.top_levels import TopLevels
 from node.base.types import Digest, Height, OrgId, Signature, Transaction, TransactionBody
 from node.core.permits import Journal
 from node.ledger import system
-from node.ledger.apply import run_transaction
+from node.ledger.apply import members_at_head, run_transaction
 from node.ledger.audit import payload_of
-from node.ledger.contracts import training
+from node.ledger.contracts import membership, training
 from node.ledger.contracts.contract import Frame, view
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.errors import Unacceptable
@@ -33,6 +33,7 @@ class PendingState:
         self._files = files
         self._names: frozenset[str] = frozenset()
         self._overlay: tuple[object, Overlay] | None = None
+        self._removal: tuple[object, bool] | None = None
         self.committed = committed
         self.stored: list[Stored] = []
         """Oldest first."""
@@ -73,6 +74,15 @@ class PendingState:
 
     def scan(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         return self._current().scan(prefix)
+
+    def is_being_removed(self) -> bool:
+        """Whether the committed state has scheduled this member's removal. Cached, because every chunk asks."""
+        revision = self.committed.revision
+        if self._removal is None or self._removal[0] != revision:
+            members = members_at_head(self.committed)
+            coming = membership.coming_members(view(self.committed, membership.NAME), members)
+            self._removal = revision, self._org in members.keys and self._org not in coming.keys
+        return self._removal[1]
 
     def is_valid(self, withdrawal: Withdrawal) -> bool:
         """Whether the committed state would accept the call."""

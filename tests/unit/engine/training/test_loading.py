@@ -1,12 +1,14 @@
 """A member whose data is missing or slow to load joins when it is ready, and does not hold up every round."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from node.app.daemon.queries.metrics import read_unused_rounds
-from node.engine.training.heartbeat import STEP_MS_MAX
-from node.engine.training.loading import IDLE_S, STILL_LOADING
+from node.engine.exchange import Watch
+from node.engine.training.heartbeat import STEP_MS_MAX, without_repeats
+from node.engine.training.loading import IDLE_S, STILL_LOADING, Loader
 from node.engine.training.site import DATA_WAIT_MS_MAX
 from node.ledger.contracts.training import JobState, awaited
 from tests.tools.training import TrainingWorld
@@ -134,3 +136,29 @@ async def test_loading_stops_when_the_right_to_the_data_ends(tmp_path):
         await world.until(lambda job: job.training_round == 4)
         assert STILL_LOADING not in slow.engine.status()["notes"]
         assert slow.learner.closed == [world.id]
+
+
+@pytest.mark.parametrize(("takes_s", "reports"), [(0, []), (1, [True, False])])
+async def test_only_a_load_that_takes_time_is_reported(takes_s, reports):
+    reported = []
+    loader = Loader(lambda job: None, SimpleNamespace(on_loading=lambda job, is_running: reported.append(is_running)))
+
+    async def load():
+        if takes_s:
+            await asyncio.sleep(takes_s)
+        return "rows"
+
+    assert await loader.run(b"job", load) == "rows"
+    assert (reported, loader.is_loading(b"job")) == (reports, False)
+
+
+def test_short_steps_report_each_line_twice_a_second():
+    reported, now = [], SimpleNamespace(mono_ms=0)
+    watch = Watch(waiting=lambda line: reported.append((now.mono_ms, line)))
+    watch = without_repeats(watch, SimpleNamespace(now=lambda: now))
+
+    for now.mono_ms in range(0, 1000, 100):
+        watch.waiting("loading")
+        watch.waiting("computing")
+
+    assert reported == [(0, "loading"), (0, "computing"), (500, "loading"), (500, "computing")]
