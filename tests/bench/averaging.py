@@ -1,4 +1,4 @@
-"""Parts `averaging`, `peak-...` and `scaling-...`: members average 100 MB each, or 40 MB in the last.
+"""Parts `averaging` and `scaling-...`: members average 100 MB each, or 40 MB in the latter.
 
 Each member is a process with a production `TrainingEngine` on a production `GrpcTransport`, and a learner that changes
 all float32 values by fixed amounts. A round's clock starts when all learners return their new vectors, and stops
@@ -12,12 +12,8 @@ float32 sums in memory and no commitments or disk. Times are medians, and each k
 the highest resident size of any member, less its size before the job.
 
 A job's next round can start to train before the model is on disk. The raw `until_next_training_s` stops there.
-
-`..._peak_above_previous_mb`: that memory, less release 0.4.0's for the same job. The raw numbers also have both
-versions' times.
 """
 
-import asyncio
 import shutil
 import statistics
 import time
@@ -32,17 +28,13 @@ from tests.bench.crew import Crew, Message
 from tests.bench.metrics import Metric, ratio
 from tests.bench.namespaces import Namespaces
 from tests.bench.progress import progress
-from tests.tools import ROOT
-from tests.tools.previous_release import RELEASE_0_4
 
 MEMBERS = 4
 VALUES = 25_000_000
 """float32: 100 MB."""
 BARE_ROUNDS = 5
 ROUNDS = 5
-PEAK_ROUNDS = 9
-"""Enough for the heap to reach its size."""
-PEAK_KINDS = ("plain", "eight_bit", "secure", "trimmed")
+KINDS = ("plain", "eight_bit", "secure", "trimmed")
 SCALING_VALUES = 10_000_000
 """40 MB, so that 16 members fit on one machine."""
 SCALING_ROUNDS = 3
@@ -81,7 +73,7 @@ class _Round:
 async def measure_averaging(root: Path, *, values: int = VALUES) -> list[Metric]:
     """The ratios in `AVERAGING_METRICS`. Raises `ClusterError`."""
     bare = await measure_bare(root, values)
-    jobs = {kind: await measure_job(root, kind, MEMBERS, values, ROUNDS) for kind in PEAK_KINDS}
+    jobs = {kind: await measure_job(root, kind, MEMBERS, values, ROUNDS) for kind in KINDS}
     plain_s, model_mb = jobs["plain"]["round_p50_s"], values * 4 / 1e6
     peaks = {f"{kind}_mb": job["peak_above_idle_mb"] for kind, job in jobs.items()}
     return [
@@ -91,24 +83,6 @@ async def measure_averaging(root: Path, *, values: int = VALUES) -> list[Metric]
         ratio("trimmed_over_plain", jobs["trimmed"]["round_p50_s"], plain_s, jobs["trimmed"]),
         ratio("peak_memory_over_model", max(peaks.values()), model_mb, peaks | {"model_mb": model_mb}),
     ]
-
-
-async def measure_peak(root: Path, kind: str, count: int, *, values: int = VALUES) -> list[Metric]:
-    """`{kind}_peak_above_previous_mb`, over `count` rounds. Raises `ClusterError`."""
-    before = await measure_job(root, kind, MEMBERS, values, count, code=await previous_code(root))
-    job = await measure_job(root, kind, MEMBERS, values, count)
-    added_mb = job["peak_above_idle_mb"] - before["peak_above_idle_mb"]
-    return [Metric(f"{kind}_peak_above_previous_mb", added_mb, job | as_previous(before))]
-
-
-async def previous_code(root: Path) -> Path:
-    """A folder with release 0.4.0 and its tools."""
-    return await asyncio.to_thread(RELEASE_0_4.extract_with_benchmarks, root / RELEASE_0_4.commit)
-
-
-def as_previous(raw: dict[str, float]) -> dict[str, float]:
-    """Name raw numbers as those of the earlier release."""
-    return {f"previous_{name}": value for name, value in raw.items()}
 
 
 async def measure_scaling(root: Path, kind: str, members: int, *, values: int = SCALING_VALUES) -> list[Metric]:
@@ -135,20 +109,13 @@ async def measure_bare(root: Path, values: int) -> dict[str, float]:
 
 
 async def measure_job(
-    root: Path,
-    kind: str,
-    members: int,
-    values: int,
-    count: int,
-    *,
-    code: Path = ROOT,
-    links: Namespaces | None = None,
+    root: Path, kind: str, members: int, values: int, count: int, *, links: Namespaces | None = None
 ) -> dict[str, float]:
     """Measure a job of `count` rounds of one of the `exchange.KINDS`.
 
     CPU time and traffic are per member and round.
     """
-    progress(f"{kind} job of {members} members, with the code in {code}")
+    progress(f"{kind} job of {members} members")
     orgs = [org_name(index) for index in range(members)]
     totals: list[dict[str, float]] = []
 
@@ -159,7 +126,7 @@ async def measure_job(
             sent["ethernet_mb"] = statistics.fmean(map(links.ethernet_bytes, orgs))
         totals.append(sent)
 
-    async with _linked(root, members, values, code, links) as crew:
+    async with _linked(root, members, values, links) as crew:
         crew.tell({"job": kind, "rounds": count})
         rounds = await _conduct(crew, members, count, count_traffic)
     raw = {name: total / count / 1e6 for name, total in totals[-1].items()}
@@ -178,13 +145,11 @@ async def measure_job(
 
 
 @asynccontextmanager
-async def _linked(
-    root: Path, members: int, values: int, code: Path = ROOT, links: Namespaces | None = None
-) -> AsyncIterator[Crew]:
+async def _linked(root: Path, members: int, values: int, links: Namespaces | None = None) -> AsyncIterator[Crew]:
     folder, orgs = root / "members", [org_name(index) for index in range(members)]
     hosts, prefixes = places(orgs, links)
     arguments = [(org, str(values), str(folder / org), host) for org, host in zip(orgs, hosts, strict=True)]
-    async with Crew(exchange.MODULE, arguments, root / "exchange.log", code=code, prefixes=prefixes) as crew:
+    async with Crew(exchange.MODULE, arguments, root / "exchange.log", prefixes=prefixes) as crew:
         crew.tell({"members": [message["hello"] for message in await crew.gather("hello")]})
         await crew.gather("linked")
         yield crew

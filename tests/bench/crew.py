@@ -39,18 +39,16 @@ class Crew:
         log: Path,
         environment: Mapping[str, str] | None = None,
         *,
-        code: Path = ROOT,
         prefixes: Sequence[Sequence[str]] = (),
     ) -> None:
         """One process per element of `arguments`; what they write on stderr goes to the file `log`.
 
-        They inherit this process's environment, and `environment` is added. `code` is the folder that they import
-        from. `prefixes` has the words to put before each one's command, if any.
+        They inherit this process's environment, and `environment` is added. `prefixes` has the words to put
+        before each one's command, if any.
         """
         self._module = module
         self._arguments = arguments
         self._log = log
-        self._code = code
         self._prefixes = prefixes or [()] * len(arguments)
         self._environment = {**os.environ, **(environment or {})}
         self._processes: list[asyncio.subprocess.Process] = []
@@ -104,7 +102,7 @@ class Crew:
         with self._log.open("ab") as log:
             process = await asyncio.create_subprocess_exec(
                 *(*prefix, sys.executable, "-m", self._module, *arguments),
-                cwd=self._code,
+                cwd=ROOT,
                 env=self._environment,
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,

@@ -1,34 +1,25 @@
-"""Parts `consortium-daemons-...`: `--count` real daemons on this machine, by default 20.
-
-`query_cpu_over_previous_at_20`: the CPU time of a daemon and its worker for a logistic regression with five
-coefficients, over that of release 0.5.0, which runs first. The raw numbers have the largest peak memory.
+"""Part `consortium-daemons`: `--count` real daemons on this machine, by default 20.
 
 `daemon_peak_mb_at_20`: the largest peak memory of a daemon after a regression, a tree job and a secure job. During
 each, one daemon is killed and restarted. The jobs are drafts, with a longer deadline because the members share cores.
 """
 
 import asyncio
-import json
-import subprocess
-import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 import psutil
 
+from node.api import Member
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
 from node.app.practice.processes import ClusterError, ProcessCluster
 from node.base.types import Digest
 from node.core.permits.slots import SealSlot
 from node.learning.spec.families import TABULAR, TREES, Family
-from tests.bench.averaging import as_previous
-from tests.bench.crew import environment_for
-from tests.bench.metrics import Metric, peak_bytes, ratio
+from tests.bench.metrics import Metric, peak_bytes
 from tests.bench.progress import progress
-from tests.bench.query_cpu import WAIT_S, client, sites, start_study, until_height
-from tests.tools import ROOT
 from tests.tools.consortium_rows import (
     FORMULA,
     TABLE_FILE,
@@ -37,46 +28,22 @@ from tests.tools.consortium_rows import (
     require_pooled_fit,
     site_table,
 )
-from tests.tools.previous_release import RELEASE_0_5
 
 DAEMONS = 20
 DEADLINE_MS = 120_000
 ROUNDS = 3
 POLL_S = 0.2
-
-
-async def measure_query_cpu(root: Path, count: int) -> list[Metric]:
-    """`query_cpu_over_previous_at_20`. Raises `ExplainedError`."""
-    tables = _write_tables([root / "tables" / org for org in sites(count)])
-    previous = await asyncio.to_thread(RELEASE_0_5.extract_with_benchmarks, root / RELEASE_0_5.commit)
-    before = await _regression_with(previous, root / "previous", tables)
-    now = await _regression_with(ROOT, root / "current", tables)
-    return [ratio("query_cpu_over_previous_at_20", now["cpu_s"], before["cpu_s"], now | as_previous(before))]
-
-
-async def _regression_with(code: Path, folder: Path, tables: Sequence[Path]) -> dict[str, float]:
-    progress(f"regression, with the code in {code}")
-    await asyncio.to_thread(folder.mkdir)
-    command = (sys.executable, "-P", Path(__file__).with_name("query_cpu.py"), folder, FORMULA, *tables)
-    process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, env=environment_for(code))
-    output, _ = await process.communicate()
-    if process.returncode:
-        raise ClusterError(f"the regression failed; see the logs in {folder}")
-    measured = json.loads(output)
-    assert measured["code"] == str(code), "the process imported another version"
-    require_pooled_fit(measured["estimates"], len(tables))
-    progress(json.dumps(measured["figures"]))
-    return measured["figures"]
+WAIT_S = 600
 
 
 async def measure_restarts(root: Path, count: int) -> list[Metric]:
     """`daemon_peak_mb_at_20`. Raises `ExplainedError`."""
-    cluster = ProcessCluster(root, sites(count))
+    cluster = ProcessCluster(root, [f"site-{number:02}" for number in range(count)])
     try:
         await asyncio.to_thread(cluster.found, "bench")
         await cluster.start()
         tables = _write_tables([cluster.folder(org) for org in cluster.orgs])
-        await start_study(cluster, tables)
+        await _start_study(cluster, tables)
         raw = {"regression_s": await _regression(cluster)}
         raw["tree_job_s"], raw["tree_auc"] = await _job(cluster, tables, TREES)
         raw["secure_job_s"], raw["secure_auc"] = await _job(cluster, tables, TABULAR)
@@ -86,10 +53,34 @@ async def measure_restarts(root: Path, count: int) -> list[Metric]:
     return [Metric("daemon_peak_mb_at_20", peak / 1e6, raw)]
 
 
+def _client(cluster: ProcessCluster, org: str) -> Member:
+    """A client that confirms everything."""
+    return Member(cluster.folder(org), confirm=lambda question: None, say=lambda notice: None)
+
+
+async def _until_height(cluster: ProcessCluster, height: int) -> None:
+    """Wait until all members have this block."""
+    await cluster.until(lambda statuses: all(one["height"] >= height for one in statuses.values()), "a block", WAIT_S)
+
+
+async def _start_study(cluster: ProcessCluster, tables: Sequence[Path]) -> None:
+    """Draft an exact study from the first table, and approve it with one table at each member."""
+    file = cluster.root / "study.toml"
+    async with _client(cluster, cluster.orgs[0]) as member:
+        file.write_text((await member.studies.draft(tables[0], name="consortium", disclosure="exact")).text)
+        study = await member.studies.propose(file)
+    await _until_height(cluster, study.height)
+    # One after the other, as people do. On few cores, starting all workers at once would exceed the calls' timeouts.
+    for org, table in zip(cluster.orgs, tables, strict=True):
+        async with _client(cluster, org) as member:
+            approval = await member.studies.approve(study.id, table, accept_exact=True)
+    await _until_height(cluster, approval.height)
+
+
 async def _regression(cluster: ProcessCluster) -> float:
     progress("regression")
     since = time.monotonic()
-    async with client(cluster, cluster.orgs[0]) as member:
+    async with _client(cluster, cluster.orgs[0]) as member:
         fit = asyncio.create_task(member.stats.glm(FORMULA, family="binomial"))
 
         journal = JournalFile(Folder(cluster.folder(cluster.orgs[-1])))
@@ -107,11 +98,11 @@ async def _regression(cluster: ProcessCluster) -> float:
 async def _job(cluster: ProcessCluster, tables: Sequence[Path], family: Family) -> tuple[float, float]:
     """Returns the time from the last approval to the model, and its AUC."""
     progress(f"job of the family {family.name}")
-    async with client(cluster, cluster.orgs[0]) as member:
+    async with _client(cluster, cluster.orgs[0]) as member:
         job = await member.jobs.propose(drafted_job(tables[0], family), rounds=ROUNDS, deadline_ms=DEADLINE_MS)
-        await until_height(cluster, job.height)
+        await _until_height(cluster, job.height)
         for org, table in zip(cluster.orgs, tables, strict=True):
-            async with client(cluster, org) as owner:
+            async with _client(cluster, org) as owner:
                 await owner.jobs.approve(job.id, table)
         since = time.monotonic()
 
@@ -128,7 +119,7 @@ async def _job(cluster: ProcessCluster, tables: Sequence[Path], family: Family) 
 
 
 async def _final_model(cluster: ProcessCluster, org: str, job: str) -> Path:
-    async with client(cluster, org) as member, asyncio.timeout(2 * WAIT_S):
+    async with _client(cluster, org) as member, asyncio.timeout(2 * WAIT_S):
         while not ((details := await member.jobs.get(job))["state"] == "done" and details["model_path"]):
             if details["state"] == "failed":
                 raise ClusterError(f"the job failed: {details['reason']}")

@@ -11,14 +11,10 @@ from node.base.sandbox.sandbox import why_not
 from tests.bench import compute, consortium, fedavg, large_model, narrow_accuracy, table_commands
 from tests.bench.averaging import (
     AVERAGING_METRICS,
-    PEAK_KINDS,
-    PEAK_ROUNDS,
     SCALING_MEMBERS,
     measure_averaging,
-    measure_peak,
     measure_scaling,
 )
-from tests.bench.busy import measure_busy
 from tests.bench.catchup import measure_catch_up
 from tests.bench.consensus import measure_consensus
 from tests.bench.daemon import measure_daemon
@@ -29,8 +25,7 @@ from tests.bench.growth import COUNT, measure_growth
 from tests.bench.history import HISTORY_ROWS, measure_history
 from tests.bench.link import LINK_METRICS, LINK_ROUNDS, measure_link
 from tests.bench.linkage import IDS, OPENMINED_METRICS, SCALING_METRICS, measure_linkage, measure_many_ids
-from tests.bench.many_daemons import DAEMONS, measure_query_cpu, measure_restarts
-from tests.bench.memory import BLOCKS, measure_memory
+from tests.bench.many_daemons import DAEMONS, measure_restarts
 from tests.bench.metrics import Metric
 from tests.bench.mixed import measure_mixed
 from tests.bench.namespaces import why_unavailable
@@ -52,7 +47,6 @@ from tests.bench.slow_member import measure_slow_member
 from tests.bench.sources import measure_sources
 from tests.bench.startup import COMMANDS, measure_startup
 from tests.bench.state import measure_state
-from tests.bench.syncs import measure_syncs
 from tests.bench.tables import LARGE_MB, measure_tables
 from tests.bench.traffic import measure_traffic
 from tests.bench.training import measure_round_and_epoch, measure_training, mlp_scenario
@@ -62,7 +56,7 @@ from tests.bench.web import measure_web
 from tests.bench.whole_job import WHOLE_JOBS, measure_whole_job, whole_job_metric
 from tests.bench.whole_tables import PATIENTS
 from tests.tools.postgres import NOT_INSTALLED, programs
-from tests.tools.previous_release import RELEASE_0_4
+from tests.tools.previous_release import RELEASE_0_8
 
 SECONDS_MAX = 900
 
@@ -101,7 +95,7 @@ class Benchmark:
         """Why this machine cannot measure the part; None if it can."""
         if self.needs_postgresql and programs() is None:
             return NOT_INSTALLED
-        if self.needs_release and (reason := RELEASE_0_4.why_unavailable()):
+        if self.needs_release and (reason := RELEASE_0_8.why_unavailable()):
             return reason
         if self.needs_own_network and (reason := why_unavailable(["ip"])):
             return reason
@@ -203,16 +197,6 @@ def _scenario(name: str) -> Benchmark:
     )
 
 
-def _peak(kind: str) -> Benchmark:
-    return Benchmark(
-        (f"{kind}_peak_above_previous_mb",),
-        lambda place: measure_peak(place.root, kind, place.count),
-        PEAK_ROUNDS,
-        on_request=True,
-        needs_release=True,
-    )
-
-
 def _scaling(members: int, kind: str) -> Benchmark:
     return Benchmark(
         (f"{kind}_{members}_members_s",), lambda place: measure_scaling(place.root, kind, members), on_request=True
@@ -241,20 +225,9 @@ PARTS: Mapping[str, Benchmark] = {
         ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
         lambda place: measure_consensus(place.root),
     ),
-    "consensus-training": Benchmark(
-        ("latency_p99_training_over_idle",),
-        lambda place: measure_busy(place.root, has_long_rounds=False),
-    ),
-    "consensus-long-rounds": Benchmark(
-        ("long_rounds_over_idle",), lambda place: measure_busy(place.root, has_long_rounds=True)
-    ),
     "consensus-traffic": Benchmark(("messages_over_ideal", "bytes_over_ideal"), lambda place: measure_traffic()),
     "consensus-state": Benchmark(("block_cost_1m_over_1k",), lambda place: measure_state(place.root)),
-    "consensus-syncs": Benchmark(("syncs_per_block",), lambda place: measure_syncs(place.root)),
     **{f"priority-{priority}": _priority(priority) for priority in PRIORITIES},
-    "memory": Benchmark(
-        ("memory_growth",), lambda place: measure_memory(place.root, place.count), BLOCKS, on_request=True
-    ),
     "memory-rounds": _growth("rounds"),
     "memory-tasks": _growth("tasks"),
     "memory-transfers": _growth("transfers"),
@@ -327,15 +300,7 @@ PARTS: Mapping[str, Benchmark] = {
         on_request=True,
         seconds_max=None,
     ),
-    "consortium-daemons-cpu": Benchmark(
-        ("query_cpu_over_previous_at_20",),
-        lambda place: measure_query_cpu(place.root, place.count),
-        DAEMONS,
-        on_request=True,
-        needs_release=True,
-        seconds_max=None,
-    ),
-    "consortium-daemons-restarts": Benchmark(
+    "consortium-daemons": Benchmark(
         ("daemon_peak_mb_at_20",),
         lambda place: measure_restarts(place.root, place.count),
         DAEMONS,
@@ -395,7 +360,6 @@ PARTS: Mapping[str, Benchmark] = {
         on_request=True,
         needs_namespaces=True,
     ),
-    **{f"peak-{kind.replace('_', '-')}": _peak(kind) for kind in PEAK_KINDS},
     **{f"scaling-{count}-{kind}": _scaling(count, kind) for count in SCALING_MEMBERS for kind in ("plain", "secure")},
     "large": Benchmark(
         ("large_daemon_peak_mb",),

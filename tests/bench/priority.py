@@ -11,26 +11,37 @@ the default priority and in the daemons' session, so that autogroups don't divid
 """
 
 import asyncio
+import json
 import statistics
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+import time
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 
 import psutil
+from rich.console import Console
 
 from node.app.folder.settings import Folder
-from node.app.practice.plan import member_names, partition_rows, read_scenario
-from node.app.practice.processes import ProcessCluster
+from node.app.practice.plan import Scenario, Share, member_names, partition_rows, read_scenario
+from node.app.practice.processes import ClusterError, ProcessCluster
+from node.app.practice.run import propose_and_approve
+from node.app.practice.screen import Screen
 from node.base.machine import usable_cores
-from tests.bench.busy import PERCENT, SCENARIO, training, write_long_job
 from tests.bench.consensus import final_latencies
 from tests.bench.metrics import Metric, percentile, ratio
+from tests.bench.progress import progress
 
 PRIORITIES = ("normal", "low", "idle")
 TRANSACTIONS = 300
+SCENARIO = "heart"
+ROUNDS = 400
+"""More than the measurement needs."""
+LONG_EPOCHS = 1_000
+PERCENT = 99
+START_S_MAX = 120
 
 
 def priority_metrics(priority: str) -> tuple[str, ...]:
@@ -53,7 +64,7 @@ async def measure_priority(root: Path, priority: str) -> list[Metric]:
         idle = await latencies(first=0)
         with _other_users():
             loaded = await latencies(first=1_000)
-        async with training(cluster, write_long_job(root, scenario), shares):
+        async with _training(cluster, _write_long_job(root, scenario), shares):
             dedicated = await latencies(first=2_000)
             workers = [worker for org in cluster.orgs for worker in psutil.Process(cluster.pid(org)).children()]
             with _other_users() as loops:
@@ -68,6 +79,37 @@ async def measure_priority(root: Path, priority: str) -> list[Metric]:
         _slowdown(p99_dedicated, dedicated, idle),
         _slowdown(p99_shared, shared, loaded),
     ]
+
+
+def _write_long_job(root: Path, scenario: Scenario) -> Path:
+    """The scenario's job file, with rounds that take seconds."""
+    job = json.loads((scenario.folder / "job.json").read_text())
+    job["recipe"]["training"]["epochs"] = LONG_EPOCHS
+    (root / "long.json").write_text(json.dumps(job))
+    return root / "long.json"
+
+
+@asynccontextmanager
+async def _training(cluster: ProcessCluster, job_file: Path, shares: Sequence[Share]) -> AsyncIterator[bytes]:
+    """Run the body while all members train; yields the job's id. Raises `ClusterError` if the job stops meanwhile."""
+    progress("starting the job")
+    id_ = await propose_and_approve(cluster, job_file, shares, ROUNDS, Screen(Console(quiet=True)))
+    await _until_they_train(cluster, shares[0].org, id_)
+    yield id_
+    async with cluster.client(shares[0].org) as client:
+        (job,) = await client.jobs(id_)
+    if job["state"] != "training":
+        raise ClusterError(f"the job was {job['state']} when the measurement ended: they did not train all the time")
+
+
+async def _until_they_train(cluster: ProcessCluster, asked: str, job: bytes) -> None:
+    """Past the first training round: before it the processes that train only start. Raises `ClusterError`."""
+    deadline = time.monotonic() + START_S_MAX
+    async with cluster.client(asked) as client:
+        while (await client.jobs(job))[0]["training_round"] < 2:
+            if time.monotonic() > deadline:
+                raise ClusterError(f"the first training round did not end within {START_S_MAX} s")
+            await asyncio.sleep(0.1)
 
 
 @contextmanager

@@ -46,15 +46,6 @@ class Release:
         compileall.compile_dir(folder, quiet=2)
         return folder
 
-    def extract_with_benchmarks(self, folder: Path) -> Path:
-        """Copy the release and its tools into `folder`, and return it. Its own benchmarks become `tests.bench`."""
-        self.extract(folder, "node", "tests/__init__.py", "tests/tools")
-        # Releases up to 0.7.0 have them in tests/tools/bench.
-        link = folder / "tests" / "bench"
-        if not link.exists():
-            link.symlink_to("tools/bench")
-        return folder
-
 
 def _repair_for_this_python(folder: Path) -> None:
     """On Python 3.14, earlier releases leak a link's slots, and stall in a job unless a garbage collection comes first.
@@ -91,7 +82,3 @@ class PreviousClient(OperatorClient):
 PREVIOUS = Release("d1f2e36", "0.8.0", 7)
 RELEASE_0_8 = Release("d1f2e36", "0.8.0", 7)
 """The baseline of the targets for fixed costs."""
-RELEASE_0_5 = Release("8f57c5c", "0.5.0", 4)
-"""The baseline of the target for a query's CPU time."""
-RELEASE_0_4 = Release("05d26f6", "0.4.0", 3)
-"""The baseline of the benchmarks' targets."""

@@ -27,7 +27,6 @@ from tests.bench.parts import PARTS, chosen_parts
 from tests.bench.peers import _correct_rounds, _restarting
 from tests.bench.rulings import measure_rulings
 from tests.bench.scenarios import classifier_scenarios
-from tests.bench.syncs import count_syncs
 from tests.bench.tcp import TcpSettings, chosen_tcp
 from tests.bench.traffic import _messages_per_block, ideal_messages
 from tests.bench.training import round_seconds
@@ -112,16 +111,12 @@ def test_the_parts_give_the_figures_that_were_promised():
         "fixed-testing": ("test_network_over_0_8",),
         "simulate": ("simulate_over_loop",),
         "consensus": ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
-        "consensus-training": ("latency_p99_training_over_idle",),
-        "consensus-long-rounds": ("long_rounds_over_idle",),
         "consensus-traffic": ("messages_over_ideal", "bytes_over_ideal"),
         "consensus-state": ("block_cost_1m_over_1k",),
-        "consensus-syncs": ("syncs_per_block",),
         **{
             f"priority-{name}": (f"{name}_cpu_share", f"{name}_p99_dedicated", f"{name}_p99_shared")
             for name in ("normal", "low", "idle")
         },
-        "memory": ("memory_growth",),
         "memory-rounds": ("memory_growth_rounds",),
         "memory-tasks": ("memory_growth_tasks",),
         "memory-transfers": ("memory_growth_transfers",),
@@ -171,8 +166,6 @@ def test_the_parts_give_the_figures_that_were_promised():
             "secure_narrow_over_hivemind_8",
             "secure_narrow_over_full_on_loopback",
         ),
-        **{f"peak-{kind}": (f"{kind}_peak_above_previous_mb",) for kind in ("plain", "secure", "trimmed")},
-        "peak-eight-bit": ("eight_bit_peak_above_previous_mb",),
         **{f"scaling-{n}-{kind}": (f"{kind}_{n}_members_s",) for kind in ("plain", "secure") for n in (4, 8, 16)},
         "tables-vault": ("exclude_over_pandas", "join_over_pandas"),
         "tables-workbook": ("workbook_job_new_over_pandas", "workbook_convert_over_pandas"),
@@ -199,8 +192,7 @@ def test_the_parts_give_the_figures_that_were_promised():
         "consortium-trees": ("tree_job_auc_at_64",),
         "consortium-absent": ("others_dropped_at_64",),
         "consortium-ageing": ("aged_table_cpu_over_new",),
-        "consortium-daemons-cpu": ("query_cpu_over_previous_at_20",),
-        "consortium-daemons-restarts": ("daemon_peak_mb_at_20",),
+        "consortium-daemons": ("daemon_peak_mb_at_20",),
         "wan-cut": ("cut_round_over_deadline",),
         "history": ("history_over_pandas",),
         "linkage": ("linkage_over_openmined", "match_over_openmined"),
@@ -215,11 +207,11 @@ def test_the_parts_give_the_figures_that_were_promised():
 
 
 def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
-    own = ["consensus", *(f"consensus-{name}" for name in ("training", "long-rounds", "traffic", "state", "syncs"))]
+    own = ["consensus", "consensus-traffic", "consensus-state"]
 
     assert chosen_parts("consensus") == own
     assert chosen_parts("consensus-state") == ["consensus-state"]
-    memory = ["memory", "memory-rounds", "memory-tasks", "memory-transfers"]
+    memory = ["memory-rounds", "memory-tasks", "memory-transfers"]
     assert chosen_parts("memory") == memory
     assert chosen_parts(None) == [
         name
@@ -248,7 +240,6 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
             "compute-fairness",
             *chosen_parts("scenarios"),
             *chosen_parts("scaling"),
-            *chosen_parts("peak"),
             *chosen_parts("accuracy"),
             *chosen_parts("wan"),
             *chosen_parts("trees"),
@@ -372,27 +363,6 @@ async def test_hivemind_is_started_again_if_it_finds_no_group(tmp_path):
 async def test_a_peer_that_never_gets_the_average_fails_the_benchmark(tmp_path, error, message):
     with pytest.raises(ClusterError, match=message):
         await _restarting(lambda: rounds_with_errors(tmp_path, error))
-
-
-def test_syncs_are_those_of_votes_and_blocks_without_checkpoints():
-    lines = [
-        "7 fsync(9</m/votes.log>) = 0",
-        "8 fdatasync(11</m/ledger.sqlite-wal>) = 0",
-        "7 fsync(9</m/votes.log> <unfinished ...>",
-        "7 <... fsync resumed>) = 0",
-        # A checkpoint: the log, then the database.
-        "8 fdatasync(11</m/ledger.sqlite-wal>) = 0",
-        "8 fdatasync(10</m/ledger.sqlite>) = 0",
-        "7 fsync(9</m/votes.log>) = 0",
-        # The log begins anew: its head, then the block.
-        "8 fdatasync(11</m/ledger.sqlite-wal>) = 0",
-        "8 fdatasync(11</m/ledger.sqlite-wal>) = 0",
-        # Two blocks with nothing between them, which is no checkpoint's.
-        "8 fdatasync(11</m/ledger.sqlite-wal>) = 0",
-        "7 +++ exited with 0 +++",
-    ]
-
-    assert count_syncs(lines) == 6
 
 
 @pytest.mark.parametrize(("members", "messages"), [(4, 27), (7, 90), (100, 99 * 201)])
