@@ -20,7 +20,7 @@ from node.base.names import is_data_name
 from node.base.ports import StateReader, Writes
 from node.base.types import Digest, Height, OrgId
 from node.edge.vault import Vault
-from node.edge.vault.exclusions import retired_by
+from node.edge.vault.exclusions import has_exclusions, retired_by
 from node.engine.capability import Capability
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
@@ -73,7 +73,8 @@ class ExclusionWatch(Capability):
 
     def status(self) -> Mapping[str, Any]:
         paused = {name: why for name in self._pauses.names() if (why := self._pauses.why_paused(name))}
-        outdated = [name for name, root in self._latest.items() if retired_by(self._folder.vault, root) == name]
+        latest = self._latest if has_exclusions(self._folder.vault) else {}
+        outdated = [name for name, root in latest.items() if retired_by(self._folder.vault, root) == name]
         unregistered = [name for name in outdated if self._is_registrable(name)]
         return {"paused_data": paused, "unregistered_data": unregistered}
 

@@ -12,6 +12,7 @@ import os
 import re
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +32,9 @@ BY_OWNER = "by-owner"
 RECORD_BYTES_MAX = 4 << 20
 CHUNKS_MAX = 1 << 24
 _VERSION_FILE = re.compile(r"[0-9]+\.(json|chunks)")
+_RECORD_FILE = re.compile(r"[0-9]+\.json")
+CACHED_RECORDS_MAX = 1_024
+CACHED_BYTES_MAX = 8 << 10
 
 WriteFile = Callable[[Path, bytes], None]
 """Atomically replaces a file with the given content, readable only by its owner. Raises `OSError`."""
@@ -306,14 +310,21 @@ class Records:
         if "/" in name:
             # A path such as ./patients must not reach a data set under a name that has no budget or exclusions.
             return []
-        return sorted(int(path.stem) for path in (self._folder / name).glob("[0-9]*.json"))
+        try:
+            files = os.listdir(f"{self._folder}/{name}")
+        except OSError, ValueError:
+            return []
+        return sorted(int(file.removesuffix(".json")) for file in files if _RECORD_FILE.fullmatch(file))
 
     def _read(self, name: str, number: int) -> Version:
-        base = self._folder / name / f"{number:06}"
+        # A decision may read every record several times, and a `Path` costs more than the system calls.
+        base = f"{self._folder}/{name}/{number:06}"
         try:
-            digests = base.with_suffix(".chunks").read_bytes()
-            raw = base.with_suffix(".json").read_bytes()
-            version = from_bytes(self._owner, name, number, raw, digests)
+            with open(f"{base}.chunks", "rb") as chunks, open(f"{base}.json", "rb") as record:
+                digests = chunks.read()
+                raw = record.read()
+            parse = _parse_cached if len(raw) + len(digests) <= CACHED_BYTES_MAX else from_bytes
+            version = parse(self._owner, name, number, raw, digests)
         except (OSError, ValueError) as error:
             raise VersionDamaged(
                 f"the record of version {number} of {name} cannot be read ({error}): restore {base}.* from a backup"
@@ -327,7 +338,7 @@ class Records:
 
     def _place_of(self, recorded: Version) -> str:
         place = self._places.current(recorded.place, recorded.digests)
-        if is_url(place):
+        if is_url(place) or place in self._homes:
             return place
         # A folder that was moved and has lost the chunks restores them to where it is now.
         for home in self._homes:
@@ -360,6 +371,9 @@ def from_bytes(owner: OrgId, name: str, number: int, record: bytes, digests: byt
     except (KeyError, TypeError, binascii.Error) as error:
         raise ValueError(f"a field is missing or has the wrong type: {error}") from error
 
+
+_parse_cached = lru_cache(maxsize=CACHED_RECORDS_MAX)(from_bytes)
+"""By the files' contents, so it cannot hide a change or damage."""
 
 _IMPLIED_FIELDS = ("digests", "owner", "name", "number")
 """Fields left out of the record because they follow from its path or are stored in another file."""

@@ -124,6 +124,11 @@ class Vault:
         by_owner = self._received_of_all()
         return [version for records in by_owner for name in records.names() for version in records.versions(name)]
 
+    def readable_received(self) -> list[Version]:
+        """Like `all_received`, but without the damaged versions."""
+        by_owner = self._received_of_all()
+        return [version for records in by_owner for name in records.names() for version in records.look(name)[0]]
+
     def look(self) -> tuple[list[Version], list[Damage]]:
         """All versions, own ones first, and those whose record is damaged."""
         results = [

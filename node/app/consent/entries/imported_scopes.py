@@ -15,10 +15,12 @@ from node.edge.vault import Version
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 
+SCOPED_KINDS = (Kind.GRANT, Kind.RULE)
+
 
 def unscoped(journal: Journal) -> Iterator[tuple[Permit, str]]:
     """Each permit that lacks a scope, with the data set. A rule's grant needs none, because the rule has one."""
-    for permit in journal.permits(Kind.GRANT, Kind.RULE):
+    for permit in journal.permits(*SCOPED_KINDS):
         if permit.name.kind is Kind.RULE or not permit.family:
             yield from ((permit, data) for data in permit.data if not scopes_of(journal, permit.name, data))
 

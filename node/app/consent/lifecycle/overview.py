@@ -1,6 +1,6 @@
 """What people see of the journal: each permit with its state, and what waits for their confirmation."""
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from typing import Final, Literal
 
@@ -36,10 +36,10 @@ class Item:
     state: State
 
 
-def claims_of(shown: Shown) -> list[Permit] | None:
+def claims_of(shown: Shown, without: Container[Kind] = ()) -> list[Permit] | None:
     """What the ledger shows but the journal lacks; None if the state is malformed."""
     try:
-        return [] if shown.state.get(HEAD_KEY) is None else unconfirmed(shown)
+        return [] if shown.state.get(HEAD_KEY) is None else unconfirmed(shown, without)
     except MALFORMED:
         return None
 

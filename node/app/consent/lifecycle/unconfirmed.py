@@ -3,7 +3,7 @@
 None of it lets anything leave this member until an approver confirms it.
 """
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 from node.app.consent.entries.access_rules import GRANTS, counted
 from node.app.consent.entries.agreement_limit import AgreementLimit
@@ -15,9 +15,10 @@ from node.core.permits import Entry, Kind, Permit
 from node.ledger.contracts import access
 
 
-def unconfirmed(shown: Shown) -> list[Permit]:
-    """The permits that would make the journal agree with the ledger."""
-    return [permit for declared in KINDS.values() for permit in declared.unconfirmed(shown)]
+def unconfirmed(shown: Shown, without: Container[Kind] = ()) -> list[Permit]:
+    """The permits that would make the journal agree with the ledger, except those of the kinds `without`."""
+    kinds = (declared for kind, declared in KINDS.items() if kind not in without)
+    return [permit for declared in kinds for permit in declared.unconfirmed(shown)]
 
 
 def confirmation(shown: Shown, permit: Permit) -> Iterator[Entry]:

@@ -6,11 +6,11 @@ from typing import Any
 from node.app.consent.entries.approvals import option_rows
 from node.app.consent.entries.grant_terms import own_description
 from node.app.consent.entries.ids import only_id
-from node.app.consent.entries.shown import Shown, id_in
+from node.app.consent.entries.shown import id_in
+from node.app.consent.lifecycle.claim_reader import ClaimReader
 from node.app.consent.lifecycle.gate import Gate
 from node.app.consent.lifecycle.overview import (
     UNREADABLE,
-    claims_of,
     is_stopped_job,
     is_stopped_work,
     label_of,
@@ -33,8 +33,8 @@ from node.app.text.grant_text import terms_document
 from node.app.text.words import word
 from node.base.codec import decode, encode
 from node.base.messages import Message
-from node.base.ports import StateReader
-from node.base.types import Digest, data_owner, is_org_id
+from node.base.ports import StateReader, Writes
+from node.base.types import Digest, Height, data_owner, is_org_id
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, gate
 from node.core.permits.status import USABLE
 from node.edge.rpc import LISTED_MAX, data_shapes, topics
@@ -56,8 +56,12 @@ class ConsentReport(Capability):
         self._org = own_gate.org
         self._gate = own_gate
         self._pending = pending
+        self._claims = ClaimReader(self._org, pending)
         self._revision: object = None
         self._status: Mapping[str, Any] = {}
+
+    def on_block(self, height: Height, writes: Writes | None) -> None:
+        self._claims.on_block(writes)
 
     def status(self) -> Mapping[str, Any]:
         try:
@@ -69,7 +73,7 @@ class ConsentReport(Capability):
             # A restored member replays old keys and consent, which would raise false alarms.
             return {"unconfirmed": [], "permits_error": None}
         if self._revision != (revision := (state.revision, journal.length)):
-            claims = claims_of(Shown(self._org, state, journal))
+            claims = self._claims.read(journal)
             waiting = [_summary(claim) for claim in undecided(journal, claims or [])[:LISTED_MAX]]
             self._status = {"unconfirmed": waiting, "permits_error": UNREADABLE if claims is None else None}
             self._revision = revision

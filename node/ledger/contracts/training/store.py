@@ -1,6 +1,7 @@
 """Reads and writes the contract's entries in the state."""
 
 from collections.abc import Iterator
+from functools import lru_cache
 
 from node.base.codec import decode, encode
 from node.base.ports import Writes
@@ -69,6 +70,7 @@ from node.ledger.contracts.training.types import (
 )
 
 CONTRACT = "training"
+STATES_CACHED_MAX = 4_096
 _CHANGING = tuple(f"{CONTRACT}/{kind}/".encode() for kind in ("job", "round", "early", "format", "stopping"))
 
 
@@ -105,9 +107,15 @@ def job_ids_beginning(view: View, prefix: str) -> Iterator[Digest]:
 def jobs_in(view: View, *states: JobState) -> list[JobView]:
     """All jobs that are in one of these states, except queries."""
     ids = (Digest(bytes.fromhex(id_)) for id_ in sorted(view.listed("all", None)))
-    records = ((id_, view.load(Job, job_key(id_))) for id_ in ids)
-    jobs = (job(view, id_) for id_, record in records if record is not None and record.state in states)
+    records = ((id_, view.get(job_key(id_))) for id_ in ids)
+    jobs = (job(view, id_) for id_, record in records if record is not None and _state_in(record) in states)
     return [job_view for job_view in jobs if job_view is not None and not is_query(view, job_view.id)]
+
+
+@lru_cache(maxsize=STATES_CACHED_MAX)
+def _state_in(record: bytes) -> JobState:
+    """Hundreds of ended jobs would push each other, and the running job, out of the cache of `View.load`."""
+    return decode(Job, record).state
 
 
 def open_queries(view: View) -> list[JobView]:

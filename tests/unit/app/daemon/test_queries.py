@@ -1,6 +1,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import get_args
+from unittest.mock import patch
 
 import pytest
 
@@ -15,15 +16,15 @@ from node.base.codec import encode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId, Signature, Statement, VoteKind, statement_signing_bytes
 from node.edge.rpc import LISTED_MAX, OperatorRefusal
-from node.ledger.contracts import membership, rules, schemas
+from node.ledger.contracts import contract, membership, rules, schemas
 from node.ledger.contracts.access import ACCESS, Ask, Cancel, Grant, GrantOnTerms, GrantTerms, Revoke, store
 from node.ledger.contracts.access.permissions import basis_of
 from node.ledger.contracts.agreements import AGREEMENTS, Operation, Sign, Terms
-from node.ledger.contracts.contract import view
+from node.ledger.contracts.contract import RECORDS_READ_MAX, view
 from node.ledger.contracts.evidence import NAME as EVIDENCE
 from node.ledger.contracts.evidence import Report
 from node.ledger.contracts.sharing import SHARING, Authorize, Register, Unauthorize
-from node.ledger.contracts.training import TRAINING, JobTerms, newest_jobs
+from node.ledger.contracts.training import TRAINING, JobState, JobTerms, Refuse, jobs_in, newest_jobs
 from node.ledger.memory import MemoryState
 from node.ledger.system import HEAD_KEY, Head
 from node.testing.contract_bench import ContractBench
@@ -226,6 +227,20 @@ def test_a_list_does_not_take_longer_the_more_one_member_has_made():
     assert read_after(11 * LISTED_MAX) == read_after(LISTED_MAX)
     for kind in ("agreement", "job", "request"):
         assert len(read("ids", state, {"kind": kind, "begin": ""})) == MATCHES_MAX
+
+
+def test_finding_the_running_jobs_decodes_no_other_job_twice():
+    bench = ContractBench(TRAINING, ("ada", "eve"))
+    for _ in range(RECORDS_READ_MAX + 1):
+        job, _ = bench.call("eve", "propose", JobTerms("j", "p", (OrgId("ada"), OrgId("eve")), 2, 1, b"{}"))
+        bench.call("ada", "refuse", Refuse(job, f"reason {bench.height}"))
+    jobs = view(bench.state, "training")
+    assert jobs_in(jobs, JobState.TRAINING) == []
+
+    with patch.object(contract, "decode") as loaded, patch("node.ledger.contracts.training.store.decode") as decoded:
+        assert jobs_in(jobs, JobState.TRAINING) == []
+
+    assert loaded.call_count == decoded.call_count == 0
 
 
 def test_who_contradicts_itself_without_end_hides_nobody_and_makes_no_endless_answer():

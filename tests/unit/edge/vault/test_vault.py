@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
+from unittest.mock import patch
 
 import numpy as np
 import pyarrow
@@ -32,6 +33,7 @@ from node.edge.vault import (
     VersionNotFound,
     chunks_root,
     open_source,
+    records,
 )
 from node.edge.vault.chunks import CHUNK_BYTES, MANIFEST_BYTES_MAX, ChunkPosition, chunk_digest, seal_chunk
 from node.edge.vault.records import Received
@@ -70,6 +72,21 @@ def test_what_was_added_comes_back_byte_for_byte(tmp_path: Path, count: int) -> 
     assert len(version.digests) == 2 + (data.stat().st_size - 1) // CHUNK_BYTES
     assert vault.verify(version) == []
     assert not any(b"x7919" in path.read_bytes() for path in chunk_files(vault))
+
+
+def test_a_record_is_parsed_again_only_when_it_has_changed(tmp_path: Path) -> None:
+    vault = make_vault(tmp_path)
+    version = vault.add(open_source(rows(tmp_path, 3)), "rows", **WORDS)
+    record = vault.records.record_path(version)
+    assert vault.records.history() == [version]
+
+    with patch.object(records, "read_object", wraps=records.read_object) as parse:
+        unchanged = vault.records.history()
+        record.write_text(record.read_text().replace('"tests"', '"other"'))
+        changed = vault.records.history()
+
+    assert (unchanged, changed) == ([version], [dataclasses.replace(version, purpose="other")])
+    assert parse.call_count == 1
 
 
 def test_a_version_whose_chunks_an_earlier_program_named_by_their_sha256_is_read(tmp_path: Path) -> None:
