@@ -46,7 +46,6 @@ from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 
 with optional_imports("numpy"):
-    from node.analytics.private.registry import private_procedure_for
     from node.app.jobs.queries import ask
 
 if TYPE_CHECKING:
@@ -251,8 +250,6 @@ class Stats(Queries):
     async def _run_private(self, study: Study, plan: Plan, query: Query, spending: Spending) -> StatsResult:
         query = query.model_copy(update={"cost": 1 if spending.spend is None else spending.cost(plan)})
         analysis = Analysis(plan, query, tuple(sorted(study["sites"])))
-        privacy = study["privacy"]
-        assert privacy is not None
         # Why a query is impossible comes before what it would cost.
         await run_in_thread(lambda: ask(parse_digest(study["id"], "study"), analysis))
         if spending.spend is None:
@@ -261,8 +258,7 @@ class Stats(Queries):
         paid = None if spending.again else find_paid(versions, query, spending, org)
         why = paid and paid.why_unusable(study, query)
         if spending.dry_run:
-            forecast = await run_in_thread(lambda: private_procedure_for(analysis).forecast(privacy["units"]))
-            return StatsResult(forecast_report(analysis, forecast, study, None if why else paid))
+            return StatsResult(await run_in_thread(partial(forecast_report, analysis, study, None if why else paid)))
         if why:
             raise InvalidArgument(Message.error("already-paid", "{reason}. To pay again, add {--again}", reason=why))
         if paid:
@@ -339,7 +335,7 @@ class Stats(Queries):
         check_hc_protocol(query, protocol)
         analysis = Analysis(plan, readable_query(query, plan, protocol), tuple(sorted(study["sites"])))
         call = await run_in_thread(lambda: ask(parse_digest(study["id"], "study"), analysis, repeats))
-        id_ = (await self._session.submit(studies.CONTRACT, call.method, call)).id
+        id_ = await self._submit(study, analysis, call)
         if query.kind not in study["kinds"]:
             # The account that owns the folder decides by asking. A user of the API needs an approver.
             if ACTOR.get() is None and self._session.settings.org in study["sites"]:
@@ -356,6 +352,10 @@ class Stats(Queries):
                 )
             )
         return await self._result(id_)
+
+    async def _submit(self, study: Study, analysis: Analysis, call: studies.Ask) -> str:
+        """Publish a query that has passed every check, and return its id. The dashboard first asks its user."""
+        return (await self._session.submit(studies.CONTRACT, call.method, call)).id
 
     async def _result(self, id_: str, display: Mapping[str, Any] | None = None) -> StatsResult:
         """`display` replaces those fields of the query that change only its report."""

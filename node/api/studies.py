@@ -346,7 +346,8 @@ class Studies:
             parties = (*terms.owners, *terms.analysts)
             session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes), parties=parties))
         outcome = await self._propose(plan, terms, base.about.terms(base.keep_until), details.get("about", {}))
-        return replace(outcome, notes=(*notes, *(f"Amended {label}: {text}" for label, text in changed)))
+        amended = [Message.of("Amended {label}: {text}", label=label, text=text) for label, text in changed]
+        return replace(outcome, notes=(*notes, *amended))
 
     @takes_accept
     async def refresh(self, study: str = "", *, timeout_s: float = TIMEOUT_S, accept: Sequence[str] = ()) -> Outcome:

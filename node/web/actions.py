@@ -23,7 +23,7 @@ from node.app.operations.table import form_actions
 from node.base.errors import EXPLAINED
 from node.base.messages import Message
 from node.edge.rpc import Outcome
-from node.web import drafting, scoring
+from node.web import asking, drafting, scoring, studies, study_drafting
 from node.web.api.calls import CallRefused, Calls, Change, Running
 from node.web.confirmations import confirmation
 from node.web.dispatch import Handler, Unconfirmed, perform
@@ -42,6 +42,10 @@ HANDLERS: Mapping[str, Handler] = {
     "jobs.new": drafting.submit,
     "jobs.propose_draft": drafting.propose,
     "models.predict_here": scoring.predict,
+    "stats.ask": asking.ask,
+    "studies.amend": studies.amend,
+    "studies.new": study_drafting.submit,
+    "studies.propose_draft": study_drafting.propose,
 }
 """The forms that are not a method of the client. They may return a page or a redirect."""
 RECEIVED: Final = "lepton-received"
@@ -113,7 +117,7 @@ class Actions:
             approved_job = await job_to_approve(request, form.action, arguments)
             handler = HANDLERS.get(form.action)
             result = await perform(request, form.action, arguments, form.confirmed, form.said, handler, confirmation)
-            if form.action == "jobs.new":
+            if form.action in ("jobs.new", "studies.new"):
                 # The draft needs its upload until it is proposed.
                 finished_uploads.clear()
         except Forbidden:
@@ -170,6 +174,8 @@ def _result_address(request: Request, token: str) -> str:
 
 def _received(form: Submission, response: Response) -> Response:
     """Let the browser forget the form's entries, because the action is done or the next page has them."""
+    if form.action == "stats.ask":
+        return response  # The next query is usually a variation, above all after a blocked one.
     if entries := dict(form.fields).get(ENTRIES):
         response.set_cookie(RECEIVED, quote(entries[:64], safe=""), max_age=RECEIVED_S, samesite="strict")
     return response

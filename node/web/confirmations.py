@@ -47,11 +47,13 @@ ASKED_ELSEWHERE: Final = frozenset(
         *("stats.approve", "studies.allow_without", "studies.approve"),
         # The draft's review is its question, and the handler refuses a draft that differs from it.
         "jobs.propose_draft",
+        # Their handlers ask, once they have built the query or the study.
+        *("stats.ask", "studies.propose_draft"),
     )
 )
 """Their client method asks before it acts, except for the fetches of `_fetch_question`."""
 HARMLESS: Final = frozenset(
-    ("agreements.check_document", "jobs.new", "models.predict_here", "models.restore", "network.invite")
+    ("agreements.check_document", "jobs.new", "models.predict_here", "models.restore", "network.invite", "studies.new")
 )
 """These publish, share and destroy nothing."""
 
@@ -93,11 +95,17 @@ WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "sharing.unauthorize": ("End this member's access to {name}?", *_ENDS_ALL_ACCESS, _NOT_RECALLED, _PUBLIC),
     "stats.cancel": ("Cancel the query “{name}”?", "It still counts against the quota.", _PUBLIC),
     "stats.refuse": ("Refuse the query “{name}”?", _PUBLIC),
+    "studies.amend": (
+        "Propose an amendment to the study “{name}”?",
+        "It replaces the study once all data owners have approved it.",
+        _PUBLIC,
+    ),
     "studies.propose": (
         "Propose the study “{name}”?",
         "The study includes its columns' levels, ranges and missing codes, which a draft takes from your rows.",
         _PUBLIC,
     ),
+    "studies.refresh": ("Move the study “{name}” to the latest version of each data set?", _PUBLIC),
     "studies.refuse": ("Refuse the study “{name}”?", _PUBLIC),
     "studies.withdraw": ("Withdraw from the study “{name}”?", _PUBLIC),
     "tasks.approve": ("Approve the task “{name}”?", _ANY_WORK),
@@ -121,6 +129,7 @@ UNWORDED: Final = ("Go on with this action on {name}?",)
 REPEATED: Final = (
     *("to", "code", "rounds", "participants", "without"),
     *("length", "cpu", "gpu", "memory", "storage", "bandwidth", "why"),
+    *("where", "cohort", "complete", "derive", "levels", "cuts", "time_grids", "ranges", "epsilon", "disclosure"),
 )
 """The entries that a question repeats."""
 OPTIONS: Final = {
@@ -352,7 +361,9 @@ async def _study_file(member: Member, path: str) -> _Subject:
         "Data owners": ", ".join(study.owners) or word("all members"),
         "Analysts": ", ".join(study.analysts) or (await member.status())["org"],
         "Columns": ", ".join(study.plan.columns),
+        "Subgroups": " | ".join("; ".join(cohort.where) for cohort in study.plan.cohorts.values() if cohort.where),
         "Disclosure rules": word(study.plan.disclosure),
+        "Privacy budget": "" if study.plan.epsilon is None else f"ε = {study.plan.epsilon:g}",
         "Quota": str(study.quota),
         "Expires": study.expires.isoformat(),
     }

@@ -5,8 +5,8 @@ review is computed from the stored job file, and a job is proposed only as it wa
 as a proposal from the HTTP API, and takes the same path.
 """
 
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, cast
@@ -83,7 +83,7 @@ async def submit(
 ) -> Response:
     """Begin a draft or change one, and go to its page."""
     if draft and upload is not None:
-        return _resume(request, _own_draft(request, draft), upload)
+        return resume(request, _own_draft(request, draft), upload)
     if draft:
         before = _own_draft(request, draft)
     else:
@@ -98,24 +98,30 @@ async def propose(request: Request, member: Member, draft: str, **form: Any) -> 
     """Propose a draft, unless the form changes what the user has reviewed. Raises `NotProposed`."""
     reviewed = _own_draft(request, draft)
     changed = await _change(request, member, reviewed, **form)
-    drafts = request.app.state.drafts
-    drafts.keep(changed)
-    if changed.error:
-        raise NotProposed(changed)
-    try:
+    with proposing(request, changed):
         if (changed.text, set(changed.participants)) != (reviewed.text, set(reviewed.participants)):
             raise InvalidArgument("Nothing was proposed yet, because you changed the job. Review it, and propose it.")
         document = await run_in_thread(lambda: _without(_document(changed), changed.without))
-        outcome = await member.jobs.propose_prepared(document, accept=form.get("accept", ()))
+        return await member.jobs.propose_prepared(document, accept=form.get("accept", ()))
+
+
+@contextmanager
+def proposing(request: Request, draft: Draft) -> Iterator[None]:
+    """Keep a draft unless the block proposes it. Its error, or that of the block, becomes `NotProposed`."""
+    drafts = request.app.state.drafts
+    drafts.keep(draft)
+    if draft.error:
+        raise NotProposed(draft)
+    try:
+        yield
     except ExplainedError as error:
         is_pending = isinstance(error, NotAccepted) and not error.outcome.final
         if is_pending or isinstance(error, Unconfirmed | OutcomeUnknown):
             raise
-        drafts.keep(replace(changed, error=without_paths(request, str(error))))
-        raise NotProposed(changed) from error
-    drafts.remove(changed.token)
-    request.app.state.uploads.remove([changed.upload])
-    return outcome
+        drafts.keep(replace(draft, error=without_paths(request, str(error))))
+        raise NotProposed(draft) from error
+    drafts.remove(draft.token)
+    request.app.state.uploads.remove([draft.upload])
 
 
 def _own_draft(request: Request, token: str) -> Draft:
@@ -123,7 +129,7 @@ def _own_draft(request: Request, token: str) -> Draft:
     return draft
 
 
-def _resume(request: Request, draft: Draft, upload: Path) -> Response:
+def resume(request: Request, draft: Draft, upload: Path) -> Response:
     """Give a draft its file again, which has expired. It may be another one, so only the acceptances are dropped."""
     if not draft.upload:
         raise InvalidArgument("Either upload a file, or choose from the stored data.")
@@ -134,7 +140,8 @@ def _resume(request: Request, draft: Draft, upload: Path) -> Response:
     return RedirectResponse(draft.address, 303)
 
 
-def _needs_upload(request: Request, draft: Draft) -> bool:
+def needs_upload(request: Request, draft: Draft) -> bool:
+    """Whether the draft has failed, and its file has expired."""
     if draft.error and draft.upload:
         try:
             request.app.state.uploads.path(draft.upload)
@@ -146,7 +153,7 @@ def _needs_upload(request: Request, draft: Draft) -> bool:
 async def _begin(request: Request, member: Member, upload: Path | None, stored: str, form: Mapping[str, Any]) -> Draft:
     data = await chosen_rows(member, request, upload, stored)
     token = "" if upload is None else request.app.state.uploads.token_of(upload)
-    draft = Draft(request.state.user, Path(data).name, token, stored, (), await _voters(member), choices=_chosen(form))
+    draft = Draft(request.state.user, Path(data).name, token, stored, (), await voters(member), choices=chosen(form))
     return await _with_columns(request, draft, data)
 
 
@@ -162,7 +169,7 @@ async def _change(
 ) -> Draft:
     """The draft with a form's entries. It is drafted again if the choices have changed, or else has an `error`."""
     hints_before = _hints(draft.choices)
-    draft = replace(draft, choices=_chosen(choices), error="")
+    draft = replace(draft, choices=chosen(choices), error="")
     if text:
         # Only the review's form has these.
         draft = replace(draft, text=text, without=without)
@@ -171,7 +178,7 @@ async def _change(
             raise InvalidArgument("A job needs at least one participant.")
         draft = replace(draft, participants=participants)
         if "label" not in choices and _hints(draft.choices) != hints_before:
-            return await _with_columns(request, draft, await _rows(request, member, draft))
+            return await _with_columns(request, draft, await rows_of(request, member, draft))
         if "label" not in choices or (draft.is_current and not discard_edits):
             return draft
         if draft.is_edited and not discard_edits:
@@ -184,7 +191,7 @@ async def _change(
 
 
 async def _draft_again(request: Request, member: Member, draft: Draft) -> Draft:
-    data = await _rows(request, member, draft)
+    data = await rows_of(request, member, draft)
     try:
         drafted = await run_worker(request, "draft", data=data, language=language_of(request), **draft.choices)
     except ExplainedError as error:
@@ -195,7 +202,8 @@ async def _draft_again(request: Request, member: Member, draft: Draft) -> Draft:
     return replace(draft, drafted={**drafted, "choices": draft.choices}, text=drafted["text"], names=drafted["names"])
 
 
-async def _rows(request: Request, member: Member, draft: Draft) -> str:
+async def rows_of(request: Request, member: Member, draft: Draft) -> str:
+    """The client's argument for the draft's table. Raises `InvalidArgument`."""
     upload = request.app.state.uploads.path(draft.upload) if draft.upload else None
     return await chosen_rows(member, request, upload, draft.stored)
 
@@ -205,7 +213,7 @@ async def _with_columns(request: Request, draft: Draft, data: str) -> Draft:
     return replace(draft, names=reply["names"], notes=reply["notes"])
 
 
-def _chosen(form: Mapping[str, Any]) -> dict[str, Any]:
+def chosen(form: Mapping[str, Any]) -> dict[str, Any]:
     """The form with its hints in one order. A control that was ticked comes back in another field."""
     if "read_as" not in form:
         return dict(form)
@@ -216,7 +224,8 @@ def _hints(choices: Mapping[str, Any]) -> list[str]:
     return [*choices.get("read_as", ()), *header_hints(choices.get("accept_header", False))]
 
 
-async def _voters(member: Member) -> list[str]:
+async def voters(member: Member) -> list[str]:
+    """The members that can take part."""
     return [entry["org"] for entry in (await member.network.members())["members"] if entry["votes"]]
 
 
@@ -229,11 +238,11 @@ async def _form(request: Request, member: Member, draft: Draft) -> dict[str, Any
     remedies = controls_for(draft.error, "jobs.new")
     return {
         "draft": draft,
-        "voters": await _voters(member),
+        "voters": await voters(member),
         "purposes": await _purposes(member, draft.participants),
         "remedies": remedies,
         "header_finding": HEADER_FINDING,
-        "needs_upload": _needs_upload(request, draft),
+        "needs_upload": needs_upload(request, draft),
     }
 
 

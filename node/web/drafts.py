@@ -1,10 +1,10 @@
-"""Keeps the drafts of new jobs in memory, so that each has an address and outlasts a mistake in its form."""
+"""Keeps the drafts of jobs and studies in memory, so that each has an address and outlasts a mistake in its form."""
 
 import asyncio
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from node.api import InvalidArgument
 from node.web.permissions import User
@@ -15,10 +15,12 @@ USER_DRAFTS_MAX: Final = 8
 KEPT_S: Final = 12 * 3_600.0
 """How long a draft is kept after its last change."""
 
+Kind = Literal["jobs", "studies"]
+
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """What a user has entered for a new job, and what was drafted from it."""
+    """What a user has entered for a new job or study, and what was drafted from it."""
 
     user: User
     """With the rights that its data needed."""
@@ -43,6 +45,9 @@ class Draft:
     """The inputs to leave out."""
     error: str = ""
     """Why the last submission had no effect."""
+    kind: Kind = "jobs"
+    terms: Mapping[str, Any] = field(default_factory=dict)
+    """A study's entries that need no new draft, such as its name."""
 
     @property
     def is_edited(self) -> bool:
@@ -57,8 +62,8 @@ class Draft:
     @property
     def address(self) -> str:
         """The page of the furthest step that the draft has reached."""
-        step = "review" if self.drafted else "label"
-        return f"/jobs/new/{self.token}/{step}"
+        step = "review" if self.drafted or self.kind == "studies" else "label"
+        return f"/{self.kind}/new/{self.token}/{step}"
 
 
 class Drafts:
@@ -67,10 +72,10 @@ class Drafts:
     def __init__(self) -> None:
         self._kept: dict[str, tuple[Draft, asyncio.TimerHandle]] = {}
 
-    def get(self, user: User, token: str) -> Draft:
+    def get(self, user: User, token: str, kind: Kind = "jobs") -> Draft:
         """The user's draft with this token. Raises `InvalidArgument` if it is gone, or the user has lost a right."""
         draft, _ = self._kept.get(token, (None, None))
-        if draft is None or draft.user.name != user.name or not keeps_rights(draft.user, user):
+        if draft is None or (draft.user.name, draft.kind) != (user.name, kind) or not keeps_rights(draft.user, user):
             raise InvalidArgument("This draft has been proposed, or has expired.")
         return draft
 

@@ -32,7 +32,7 @@ from node.app.jobs.waits import is_stuck, shown_state, waits
 from node.app.text.disclosures import EXACT_RISKS
 from node.app.text.keep_until import day_before
 from node.app.text.query_text import query_text
-from node.app.text.study_text import study_state
+from node.app.text.study_text import query_state, study_state
 from node.app.text.task_text import task_progress, task_states
 from node.app.text.timestamps import iso
 from node.base.errors import ExplainedError
@@ -44,7 +44,7 @@ from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
 from node.web.permissions import Forbidden, User, roles_for, without_paths
 from node.web.remedies import controls_for, places_for
 from node.web.sessions import is_api, may, user_of
-from node.web.study_endings import ending
+from node.web.study_endings import ending, with_page_advice
 
 log = structlog.get_logger()
 
@@ -135,6 +135,8 @@ class Pages:
             shown_state=shown_state,
             waits=waits,
             query_text=query_text,
+            page_advice=with_page_advice,
+            query_state=query_state,
             study_ending=ending,
             study_state=study_state,
             task_progress=task_progress,

@@ -74,6 +74,7 @@ PROPOSALS: Final[Mapping[str, Literal["study", "job", "task"]]] = {
     "tasks.run": "task",
     "tasks.retry": "task",
     "studies.propose": "study",
+    "studies.propose_draft": "study",
     "jobs.propose": "job",
     "jobs.propose_draft": "job",
     "jobs.propose_again": "job",

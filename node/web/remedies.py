@@ -30,6 +30,8 @@ LABELS: Final = {
     "environment": "Run the program in the environment {column}.",
 }
 """The label of a control that passes a suggested value, by argument."""
+ACCEPTANCES: Final = {"shows-who-left": "I accept that the recipient can see who has opted out."}
+"""The findings whose acceptance has a label of its own."""
 FLAG_LABELS: Final = {
     "outside_agreement": "Allow this outside our agreements, which then neither limit nor end it.",
     "with_derived": "Include the derived data sets.",
@@ -51,6 +53,17 @@ FIELD_NAMES: Final = {
     "accept_exact": "Accept the risks of an exact study",
     "follow": "Approve later versions automatically",
     "allow_without_me": "Allow queries without this member",
+    "by": "Group by",
+    "cohort": "Cohort",
+    "complete": "Columns in which the new cohort is complete",
+    "cuts": "Cut points",
+    "derive": "Derived columns",
+    "disclosure": "Disclosure rules",
+    "levels": "Levels to add",
+    "ranges": "Public ranges",
+    "spend": "Share of the budget to spend, in %",
+    "time_grids": "Time grids",
+    "where": "Conditions",
 }
 """What a page calls an option for which the message suggests no value. Others get their own name, in words."""
 
@@ -70,6 +83,8 @@ class Control(NamedTuple):
     @property
     def label(self) -> str:
         """An English format string, filled in from `column` and `value`."""
+        if self.argument == "accept" and self.text in ACCEPTANCES:
+            return ACCEPTANCES[self.text]
         return FLAG_LABELS.get(self.argument) or LABELS[self.argument]
 
     @property
@@ -130,6 +145,7 @@ PLACES: Final = {
     "study allow-without-me": Place(
         "studies.allow_without", "Allow queries without this member", "/studies", "/studies/{id}"
     ),
+    "study amend": Place("studies.amend", "Amend the study", "/studies", "/studies/{id}"),
     "study approve": Place("studies.approve", "Approve a study", "/studies", "/studies/{id}"),
     "study withdraw": Place("studies.withdraw", "Withdraw from a study", "/studies", "/studies/{id}"),
     "task approve": Place("tasks.approve", "Approve a task", "/resources"),

@@ -113,6 +113,8 @@ def failure_page(form: Submission, error: Exception) -> PageData:
     if remedies := controls_for(why, form.action):
         # The next attempt asks again only if the remedies change the question.
         facts |= {"remedies": remedies, "fields": form.fields, "approves": approves}
+        if all(control.argument == "accept" for control in remedies):
+            return PageData("outcome.html", "Your decision is needed", facts)
     return PageData("outcome.html", "Action failed", facts)
 
 

@@ -70,6 +70,12 @@ async def draft(
     }
 
 
+async def draft_study(member: Member, **options: Any) -> dict[str, Any]:
+    """The study file that `lepton study new` would write, and that command's notes."""
+    drafted = await member.studies.draft(**options)
+    return {"text": drafted.text, "remarks": list(drafted.notes)}
+
+
 async def predict(
     member: Member, model: str, data: str, out: str, keep: Sequence[str] = (), **options: Any
 ) -> dict[str, Any]:
@@ -103,7 +109,9 @@ async def score(member: Member, model: str, data_set: str, out: str, **options: 
     return {}
 
 
-FUNCTIONS: Final[dict[str, Any]] = {function.__name__: function for function in (columns, draft, predict, score)}
+FUNCTIONS: Final[dict[str, Any]] = {
+    function.__name__: function for function in (columns, draft, draft_study, predict, score)
+}
 
 
 def main() -> None:

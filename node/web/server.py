@@ -21,6 +21,7 @@ from node.app.folder.users import Users
 from node.edge.rpc import OperatorBackend
 from node.edge.rpc.in_process import InProcessClient
 from node.web import (
+    asking,
     contracts,
     data,
     decisions,
@@ -35,6 +36,7 @@ from node.web import (
     resources,
     scoring,
     studies,
+    study_drafting,
     tasks,
 )
 from node.web.access_log import AccessLog
@@ -114,7 +116,10 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         slow("/jobs/{job}/log.txt", files.job_log, "jobs.logs"),
         Route("/predictions/{token}", scoring.download, name="models.predict_here"),
         page("/studies", studies.study_list, "pages.studies"),
+        page("/studies/new", study_drafting.first_step, "studies.new"),
+        page("/studies/new/{token}/review", study_drafting.review_step, "studies.new"),
         page("/studies/{study}", studies.study_detail, "pages.studies"),
+        page("/studies/{study}/ask/{kind}", asking.query_form, "stats.ask"),
         page("/queries/{query}", studies.query_detail, "pages.studies"),
         slow("/queries/{query}/result.{format}", files.query_result, "stats.download"),
         page("/approvals", decisions.second_approvals, "approvals.list"),

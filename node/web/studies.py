@@ -2,6 +2,8 @@
 
 import asyncio
 from collections.abc import Iterator
+from functools import partial
+from importlib import import_module
 from typing import Any
 
 from markupsafe import Markup
@@ -9,17 +11,21 @@ from starlette.requests import Request
 
 from node.analytics.reports.numbers import plain
 from node.analytics.reports.render.page import body
-from node.analytics.spec.plan import CategoricalColumn, NumericColumn, parse_plan
-from node.api import Member
+from node.analytics.spec.plan import CategoricalColumn, Column, NumericColumn, Plan, parse_plan
+from node.api import Member, Outcome
 from node.api.reviews.study import study_review
 from node.api.shapes import Study
+from node.api.study.choice import why_unusable
+from node.api.study.refresh import is_behind
 from node.app.text.member_lists import offline_members
 from node.base.errors import ExplainedError
+from node.base.threads import run_in_thread
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of
 from node.web.pages import PageData
 from node.web.permissions import is_assigned, without_paths
+from node.web.query_forms import kinds_of
 from node.web.sessions import may
 from node.web.study_endings import with_page_advice
 
@@ -37,7 +43,6 @@ async def study_detail(member: Member, request: Request) -> PageData:
     translate = Translations(language_of(request))
     plan = None if study["plan"] is None else parse_plan(study["plan"])
     amends = study["amends"] if study["state"] == "proposed" else None
-    columns, unit = ({}, None) if plan is None else (plan.columns, plan.unit)
     approval = await _approval(member, request, study, org) if may(request, "studies.approve") else None
     notes = await visible_notes(member, request, study["id"], study["notes"])
     review = None
@@ -53,15 +58,15 @@ async def study_detail(member: Member, request: Request) -> PageData:
             "org": org,
             "plan": plan,
             "amended": await member.studies.get(amends) if amends else None,
-            "columns": [
-                (name, column, "; ".join(_describe(column, translate, is_unit=name == unit)))
-                for name, column in columns.items()
-            ],
+            "columns": [] if plan is None else described_columns(plan, translate),
+            "kinds": {} if plan is None or why_unusable(study, org) else kinds_of(plan),
+            "has_newer_data": any(map(is_behind, study["sites"].values())),
             "people": await people(member, request, study["id"], study["proposer"]),
             "approval": approval,
             "review": review,
             "notes": notes,
         },
+        is_assigned=await is_assigned(request, "study", study["id"]),
     )
 
 
@@ -86,6 +91,21 @@ async def query_detail(member: Member, request: Request) -> PageData:
         else:
             facts["report"] = {"title": report.title, "body": Markup(await asyncio.to_thread(body, report))}
     return PageData("query.html", "Query", facts, is_live=facts["report"] is None, is_assigned=is_own)
+
+
+async def amend(request: Request, member: Member, study: str = "", **changes: Any) -> Outcome:
+    """Propose an amendment."""
+    # The first import loads pyarrow, which takes too long for the event loop.
+    await run_in_thread(partial(import_module, "node.analytics.data.amending"))
+    return await member.studies.amend(study, **changes)
+
+
+def described_columns(plan: Plan, translate: Translations) -> list[tuple[str, Column, str]]:
+    """Each column's name and declaration, and the declaration in words."""
+    return [
+        (name, column, "; ".join(_describe(column, translate, is_unit=name == plan.unit)))
+        for name, column in plan.columns.items()
+    ]
 
 
 async def _approval(member: Member, request: Request, study: Study, org: str) -> dict[str, Any] | None:

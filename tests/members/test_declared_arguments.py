@@ -12,8 +12,9 @@ from node.api import InvalidArgument, Member
 from node.api.http.methods import http_method
 from node.api.jobs import Jobs
 from node.api.models import Models
+from node.api.studies import Studies
 from node.app.operations.table import OPERATIONS, form_actions, http_methods
-from node.web import drafting, row_worker, scoring
+from node.web import asking, drafting, query_forms, row_worker, scoring, studies, study_drafting
 from node.web.actions import HANDLERS
 from node.web.api.endpoints import _arguments
 from node.web.dispatch import method_of
@@ -32,9 +33,18 @@ def handler_parameters(handler):
     passed_to = {
         drafting.submit: (drafting._change, row_worker.draft, Jobs.draft),
         drafting.propose: (drafting._change, row_worker.draft, Jobs.draft),
+        studies.amend: (Studies.amend,),
+        study_drafting.submit: (study_drafting._change, Studies.draft),
+        study_drafting.propose: (study_drafting._change, Studies.draft),
         scoring.predict: (row_worker.predict, Models.predict),
     }
-    found = {}
+    # These handlers check their other fields against a table.
+    entries = {
+        asking.ask: query_forms.FIELDS,
+        **dict.fromkeys((study_drafting.submit, study_drafting.propose), study_drafting._ENTRIES),
+    }
+    keyword = inspect.Parameter.KEYWORD_ONLY
+    found = {name: inspect.Parameter(name, keyword, default=None) for name in entries.get(handler, ())}
     for function in passed_to.get(handler, ()):
         named = inspect.signature(function).parameters
         found |= {name: each.replace(default=None) for name, each in named.items() if each.kind != each.VAR_KEYWORD}

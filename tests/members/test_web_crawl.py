@@ -43,7 +43,9 @@ ASKED_IN = {
     "programs.allow_task": "web_tasks",
     "sharing.fetch": "sharing_remotely",
     "stats.approve": "web_studies",
+    "stats.ask": "web_analysis",
     "studies.allow_without": "study_exclusive",
+    "studies.propose_draft": "web_analysis",
 }
 """The forms whose question needs a longer history, with the test file that answers it."""
 

@@ -27,7 +27,7 @@ from tests.tools.trial_rows import trial_rows, write_trial
 FORMS = {
     "viewer": "",
     "auditor": "",
-    "analyst": "studies.propose jobs.new jobs.propose_draft",
+    "analyst": "studies.propose studies.new studies.propose_draft jobs.new jobs.propose_draft",
     "approver": "studies.approve studies.refuse studies.withdraw stats.approve stats.refuse jobs.approve jobs.refuse "
     "jobs.leave jobs.stop jobs.withdraw programs.allow requests.refuse requests.revoke agreements.withdraw "
     "jobs.abandon permits.stop permits.stop_data permits.confirm permits.accept "
@@ -94,6 +94,8 @@ async def test_each_role_can_submit_only_its_forms():
                 # An assignment is checked only in a valid form.
                 subject = OPERATIONS[action].rule.assigned if role == "analyst" else None
                 sent = {subject: fields[subject]} if subject else fields
+                if subject and action == "stats.ask":
+                    sent["kind"] = "count"
                 statuses[action] = (await browser.open(f"/do/{action}", sent))[0]
 
             permitted = {action for action, status in statuses.items() if status != 403}

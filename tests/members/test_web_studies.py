@@ -133,8 +133,8 @@ async def test_studies_and_queries_are_refused_and_withdrawn():
             assert (status, "can still finish" in text) == ((200, True) if "withdraw" in action else (303, False))
             after = (await owner.open(page))[2]
             assert html.escape(EVIL) in after
-            forms = re.findall("<form [^>]*>", after.split("<main")[1])
-            assert forms == (['<form method="post" action="/do/member.purge">'] if "study" in fields else [])
+            forms = re.findall('<form [^>]*action="/do/([^"]*)', after.split("<main")[1])
+            assert forms == (["studies.amend", "member.purge"] if "study" in fields else [])
 
         assert "Needs your attention" not in (await owner.open("/"))[2]
         assert "研究" in (await owner.open("/studies", **{"Accept-Language": "zh"}))[2]

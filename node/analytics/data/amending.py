@@ -260,8 +260,10 @@ def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
 
 def describe_rare(levels: Sequence[str], k: int) -> str:
     """The note on rare levels that an exact study lists."""
-    return (
-        f"fewer than {k} rows here have {listed(levels)}. All members can read the plan, so list only standard levels"
+    return Message.of(
+        "fewer than {k} rows here have {values}. All members can read the plan, so list only standard levels",
+        k=k,
+        values=listed(levels),
     )
 
 

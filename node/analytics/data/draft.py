@@ -11,7 +11,7 @@ from node.base.messages import Message
 
 SINGLE_COHORTS_MAX = 64
 IDENTIFIER = "keep it, so that results count persons and warn about repeated rows; none shows an id"
-DATE = "a date; to derive a duration or an age from it, declare it with `date = true`"
+DATE = Message.of("a date; to derive a duration or an age from it, declare it with `date = true`")
 _NAME_CHARACTERS_MAX = 90
 
 

@@ -157,11 +157,13 @@ def _guarded(summary: _Column, k: int, real: Collection[float]) -> _Entry:
         return replace(entry, column=column, notes=[*_level_code_notes(codes), *entry.notes])
     if entry.column is None or not (texts := [text for text in summary.texts if text not in entry.column.missing]):
         return entry
-    note = (
-        f"left out, because of {listed(texts)}. Correct those cells, and draft again. If they mean missing, add the "
-        f"column to the study file, and approve with {option('--missing', summary.info.name, texts[0])}"
+    note = Message.of(
+        "left out, because of {values}. Correct those cells, and draft again. If they mean missing, add the "
+        "column to the study file, and approve with {missing}",
+        values=listed(texts),
+        missing=option("--missing", summary.info.name, texts[0]),
     )
-    return _Entry(None, "it has text among its numbers", notes=[note])
+    return _Entry(None, Message.of("it has text among its numbers"), notes=[note])
 
 
 def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
@@ -281,11 +283,11 @@ def _why_unusable(name: str, cells: Any, arrow_type: str) -> str:
     if name == SITE:
         return SITE_IS_RESERVED
     if not is_name(name):
-        return "its name is too long or has a control character; rename it"
+        return Message.of("its name is too long or has a control character; rename it")
     if arrow_type.startswith(("date", "time")):
         return DATE
     if as_text(cells.drop_null()[:1]).null_count or cells.null_count == len(cells):
-        return "it has no numbers or text here; declare it if other sites have it"
+        return Message.of("it has no numbers or text here; declare it if other sites have it")
     return ""
 
 
@@ -314,7 +316,7 @@ def _with_merges(entry: _Entry, cells: Any) -> _Entry:
     if not isinstance(entry.column, CategoricalColumn) or not (guess := describe_merges(entry.column, cells)):
         return entry
     comment = "; ".join(filter(None, [entry.comment, "some levels have several spellings here"]))
-    note = f"{guess}; if they differ, list each in `levels`"
+    note = Message.of("{guess}; if they differ, list each in `levels`", guess=guess)
     return replace(entry, comment=comment, notes=[*entry.notes, note], guess=guess)
 
 
@@ -345,7 +347,7 @@ def _shared(summary: _Column, k: int, real: Collection[float]) -> _Entry:
     # Days of follow-up are often all distinct.
     may_identify = column.type != "number" and not is_time(column.name)
     if may_identify and _is_identifier(column, cells):
-        return _Entry(None, "probably an identifier")
+        return _Entry(None, Message.of("probably an identifier"))
     # Words such as "unknown" may fill most of a column of measurements.
     has_measurements = 0 < len(texts) <= 2 and len(np.unique(numbers)) > SHARED_LEVELS_MAX
     if 2 * texts.total() >= column.values and not has_measurements:
@@ -411,7 +413,10 @@ def _numeric(
         exposure=is_exposure and not (numbers <= 0).any(),
         missing=tuple(codes),
     )
-    comment = f"{listed(codes)} probably means missing; if it is a value, remove it from `missing`" if codes else ""
+    comment = ""
+    if codes:
+        template = "{codes} probably means missing; if it is a value, remove it from `missing`"
+        comment = Message.of(template, codes=listed(codes))
     notes = [*filter(None, [comment]), *(describe_undecided(column.name, code) for code in undecided)]
     return _Entry(entry, comment, int(np.isnan(numbers).sum()), notes, undecided=undecided)
 
@@ -421,37 +426,48 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     levels = _ordered(column, known_pair(counts) or in_r_order(common))
     rare = [] if known_pair(counts) else [level for level in counts if level not in common]
     if not levels or 2 * sum(counts[level] for level in rare) > counts.total():
-        return _Entry(None, "free text, or too many rare values")
+        return _Entry(None, Message.of("free text, or too many rare values"))
     if rare and len(counts) > SHARED_LEVELS_MAX:
-        note = (
+        note = Message.of(
             "left out, because other sites may have other values. If the categories are standard, add the column "
-            f"to the study file, with: levels = {json.dumps([*levels, OTHER], ensure_ascii=False)}"
+            "to the study file, with: levels = {levels}",
+            levels=json.dumps([*levels, OTHER], ensure_ascii=False),
         )
-        return _Entry(None, "it has many levels, and some are rare", notes=[note])
+        return _Entry(None, Message.of("it has many levels, and some are rare"), notes=[note])
     if (
         not 1 < len(counts) <= DIGIT_LEVELS_MAX
         and not known_pair(counts)
         and PLACE_WORDS & set(name_words(column.name)[-1:])
     ):
-        return _Entry(None, "other sites probably have other places; to use it, declare the levels of all sites")
+        return _Entry(
+            None, Message.of("other sites probably have other places; to use it, declare the levels of all sites")
+        )
     codes = tuple(markers)
     notes = _level_code_notes(codes)
     if unknown := [level for level in levels if is_nonresponse(level)]:
-        notes.append(f"{listed(unknown)} may mean missing; if so, move it from `levels` to `missing`")
+        template = "{values} may mean missing; if so, move it from `levels` to `missing`"
+        notes.append(Message.of(template, values=listed(unknown)))
     notes += case_remarks(levels)
     comment = "; ".join(notes)
     if rare:
         every = _ordered(column, in_r_order(counts))
         notes.append(
-            f"did not list {listed(rare)}, with fewer than {k} rows here. If the categories are standard, "
-            f"write: levels = {json.dumps(every, ensure_ascii=False)}"
+            Message.of(
+                "did not list {values}, with fewer than {k} rows here. If the categories are standard, "
+                "write: levels = {levels}",
+                values=listed(rare),
+                k=k,
+                levels=json.dumps(every, ensure_ascii=False),
+            )
         )
     entry = CategoricalColumn(levels=levels, missing=codes)
     return _Entry(entry, comment, column.missing + markers.total(), notes)
 
 
 def _level_code_notes(codes: Sequence[str]) -> list[str]:
-    return [f"{listed(codes)} probably means missing; if it is a level, move it to `levels`"] if codes else []
+    if not codes:
+        return []
+    return [Message.of("{codes} probably means missing; if it is a level, move it to `levels`", codes=listed(codes))]
 
 
 def _ordered(column: DraftColumn, levels: tuple[str, ...]) -> tuple[str, ...]:

@@ -27,8 +27,8 @@ def describe_merges(column: CategoricalColumn, cells: Any) -> str:
     spellings = defaultdict[str, list[str]](list)
     for text, name in zip(texts, Matcher(column.levels, column.missing).spellings(texts), strict=True):
         spellings[name].append(text)
-    return "; ".join(
-        f"{listed(spellings[level])} are read as one level, {level!r}"
+    return Message("; ").join(
+        Message.of("{values} are read as one level, {level!r}", values=listed(spellings[level]), level=level)
         for level in column.levels
         if len(set(map(as_r_value, spellings[level]))) > 1
     )
@@ -47,7 +47,12 @@ def describe_undecided(name: str, code: str) -> str:
     """The draft's note on a code that it leaves to the owners."""
     missing = option("--missing", name, code)
     real = option("--real", name, code)
-    return f"{code} may be a value or a missing code, so approve with {real} or {missing}"
+    return Message.of(
+        "{code} may be a value or a missing code, so approve with {real} or {missing}",
+        code=code,
+        real=real,
+        missing=missing,
+    )
 
 
 def declared_code_findings(

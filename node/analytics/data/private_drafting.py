@@ -70,8 +70,9 @@ def draft_private_plan(
         elif isinstance(column, CategoricalColumn):
             columns[name] = column
         elif column is not None:
-            left_out[name] = "too few values to suggest a range; pass " + Message.option(
-                option("--range", name, "LOW,HIGH")
+            left_out[name] = Message.of(
+                "too few values to suggest a range; pass {ranges}",
+                ranges=Message.option(option("--range", name, "LOW,HIGH")),
             )
     left_out = {name: why for name, why in left_out.items() if name not in columns}
     guarantee = {"epsilon": epsilon, "delta": DEFAULT_DELTA if delta is None else delta, "unit": unit}
@@ -91,8 +92,10 @@ def draft_private_plan(
         *(note for note in fitted.notes if not has_code(note, "draft-over-limit")),
         *over_limit_notes(left_out),
         *unit_notes(person, is_draft=True),
-        "the draft's ranges, levels and missing codes come from your rows, and ε does not cover them. Replace them "
-        "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",
+        Message.of(
+            "the draft's ranges, levels and missing codes come from your rows, and ε does not cover them. Replace them "
+            "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true"
+        ),
     )
     return Draft(fitted.plan, comments, left_out, notes)
 

@@ -10,15 +10,17 @@ from node.analytics.spec.query import Analysis
 from node.api.shapes import Study
 from node.api.statistics.spending import Paid, why_unaffordable
 from node.api.study.choice import short
+from node.base.extras import optional_imports
 
-Forecast = Sequence[tuple[str, float, float | None]]
-"""Each quantity, the standard deviation of its noise, and its rough sampling standard error."""
+with optional_imports("numpy"):
+    from node.analytics.private.registry import private_procedure_for
 
 
-def forecast_report(analysis: Analysis, forecast: Forecast, study: Study, paid: Paid | None) -> Report:
+def forecast_report(analysis: Analysis, study: Study, paid: Paid | None) -> Report:
     """`paid` is the earlier query whose result the command would show instead of paying."""
     privacy, cost = study["privacy"], analysis.query.cost
     assert privacy is not None
+    forecast = private_procedure_for(analysis).forecast(privacy["units"])
     private = {key: value for key, value in privacy.items() if key in ("epsilon", "delta", "unit", "limit")}
     after = privacy["remaining"] - (0 if paid else cost)
     now, then = privacy["remaining_share"], after / privacy["limit"] if after >= 0 else None
@@ -60,9 +62,14 @@ def forecast_report(analysis: Analysis, forecast: Forecast, study: Study, paid: 
     return Report(f"Dry run of {analysis.query.kind}: nothing was asked or spent", (table,), facts, warnings, json=json)
 
 
+def is_swamped(share: float | None) -> bool:
+    """Whether noise with this share of an interval's width makes a quantity useless."""
+    return share is not None and share >= SWAMPED_FROM
+
+
 def _swamping(rows: Sequence[tuple[str, float, float | None, float | None]]) -> str:
     known = [share for *_, share in rows if share is not None]
-    swamped = sum(share >= SWAMPED_FROM for share in known)
+    swamped = sum(map(is_swamped, known))
     if not swamped:
         return ""
     return (

@@ -109,13 +109,15 @@ def why_unaffordable(study: Study, cost: int) -> str:
     if privacy is None or cost <= (left := privacy["remaining"]):
         return ""
     if left < privacy["limit"] - privacy["spent"]:
-        cause = "a data owner's own budget, which training jobs and other studies also use,"
-        more = "That owner can raise it, or set it again if it was removed"
+        cause = Message.of("a data owner's own budget, which training jobs and other studies also use,")
+        more = Message.of("That owner can raise it, or set it again if it was removed")
     else:
-        cause = f"the budget of study {id_}"
+        cause = Message.of("the budget of study {id}", id=id_)
         more = Message.of("If the data owners agree to more, run: {lepton study amend} {id} --epsilon EPSILON", id=id_)
     most = _percent_left(left, privacy["limit"])
-    state = "allows at most " + Message.remedy("spend", f"{most:g}%") if most else "is spent"
+    state = Message.of("is spent")
+    if most:
+        state = Message.of("allows at most {spend}", spend=Message.remedy("spend", f"{most:g}%"))
     return Message.error(
         "budget-exceeded",
         "the query needs {share}, but {cause} {state}. Earlier results stay free, with `{lepton stats show}`. {advice}",

@@ -1,8 +1,10 @@
 """The operations on studies and their queries."""
 
-from typing import Annotated, Final
+import datetime
+from pathlib import Path
+from typing import Annotated, Final, Literal
 
-from pydantic import Field
+from pydantic import Field, InstanceOf
 
 from node.analytics.spec.kinds import KINDS, QueryKind
 from node.app.operations.arguments import (
@@ -45,6 +47,29 @@ _AMENDMENTS = {
     "epsilon": float | None,
     "accept": Accept,
 }
+_DRAFT = {
+    **dict.fromkeys(("from_catalog", "unit", "name", "purpose"), Text),
+    **dict.fromkeys(("investigator", "contact", "ethics_reference", "description"), Text),
+    **dict.fromkeys(("owners", "analysts", "without", "subgroups", "ranges", "read_as"), Texts),
+    **dict.fromkeys(("accept_header", "confirmed_public", "discard_edits"), bool),
+    "disclosure": Literal["guarded", "exact", "private"],
+    "epsilon": Annotated[float, Field(ge=0.01, le=1000)],
+    "expires": datetime.date,
+    "quota": Number,
+    "text": str,
+    "accept": Accept,
+}
+"""The optional fields of a new study's review, which each of its buttons submits."""
+_QUERY_FIELDS = {
+    **dict.fromkeys(("outcome", "row", "column", "time", "event", "event_level", "by"), Text),
+    **dict.fromkeys(("formula", "family", "cohort"), Text),
+    **dict.fromkeys(("variables", "terms", "where", "ref"), Texts),
+    **dict.fromkeys(("tests", "ranges", "fisher", "competing", "robust", "anova", "auc"), bool),
+    **dict.fromkeys(("ph_test", "concordance", "meta_analysis", "again"), bool),
+    "at": list[float],
+    "spend": Annotated[float, Field(ge=0.001, le=100)],
+}
+"""The fields of the forms of all kinds of query. `node.web.query_forms` says which each has."""
 
 
 def _query(kind: QueryKind) -> Operation:
@@ -83,10 +108,25 @@ ROWS: Final = (
         commands=("study propose",),
     ),
     Operation(
+        "studies.new",
+        ANALYST,
+        "ledger",
+        form=Form(
+            optional={
+                "upload": InstanceOf[Path],
+                "stored": Annotated[Text, Needs("models.score")],
+                "draft": Text,
+                **_DRAFT,
+            }
+        ),
+    ),
+    Operation("studies.propose_draft", ANALYST, "ledger", form=Form({"draft": Text}, _DRAFT)),
+    Operation(
         "studies.amend",
         Rule(assigned="study"),
         "ledger",
         Method("Propose a new version of a study.", "Outcome", optional=_AMENDMENTS),
+        form=Form(_STUDY, {name: hint for name, hint in _AMENDMENTS.items() if name not in ("study", "text")}),
         commands=("study amend",),
     ),
     Operation(
@@ -102,6 +142,7 @@ ROWS: Final = (
                 "accept": Accept,
             },
         ),
+        form=Form(_STUDY, {"accept": Accept}),
         commands=("study refresh",),
     ),
     Operation(
@@ -145,6 +186,7 @@ ROWS: Final = (
     ),
     on_client("studies.draft", "study new"),
     *map(_query, KINDS.values()),
+    Operation("stats.ask", Rule(assigned="study"), "ledger", form=Form({**_STUDY, "kind": Text}, _QUERY_FIELDS)),
     Operation(
         "stats.list",
         EVERYONE,

@@ -3,7 +3,7 @@
 from typing import Final
 
 from node.base.messages import Message, recognize, without_label
-from node.edge.rpc.study_shapes import StudyComparison, StudySummary
+from node.edge.rpc.study_shapes import QuerySummary, StudyComparison, StudySummary
 
 CONSENT_REFUSALS: Final = {
     "study-needs-consent": (
@@ -21,6 +21,13 @@ def study_state(study: StudySummary) -> str:
     if study["paused"]:
         return "paused"
     return study["state"]
+
+
+def query_state(query: QuerySummary) -> str:
+    """The ledger's state, unless a disclosure rule has stopped the query."""
+    if query["state"] == "withheld" or query["rule"] is not None:
+        return "blocked"
+    return query["state"]
 
 
 def is_blocked(study: StudySummary) -> bool:

@@ -9,6 +9,7 @@ import typer
 from node.api import Member
 from node.api.shapes import QuerySummary, Study
 from node.app.text.member_lists import LISTED_MAX, offline_members, some_of
+from node.app.text.study_text import query_state
 from node.app.text.timestamps import iso
 from node.cli.basics import (
     Json,
@@ -115,7 +116,7 @@ def _query_row(query: QuerySummary, privacy: StudyPrivacy | None, offline: list[
     from node.api.study.text import state_text
     from node.app.text.query_text import query_text
 
-    outcome = state_text(query["state"], query["reason"])
+    outcome = state_text(query_state(query), query["reason"])
     if query.get("stopped_here"):
         outcome = stopped_here(query["state"])
     elif query["decision"]:

@@ -3,7 +3,6 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, fields
 from functools import partial
-from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,6 +25,7 @@ from node.web.attention import inbox_for
 from node.web.decisions import visible_notes
 from node.web.dispatch import Handler, method_of
 from node.web.staging import staged_text
+from node.web.studies import amend
 
 
 async def _whoami(request: Request, member: Member) -> dict[str, Any]:
@@ -106,12 +106,10 @@ async def _propose_study(request: Request, member: Member, text: str, **options:
 
 
 async def _amend_study(request: Request, member: Member, text: str | None = None, **changes: Any) -> Outcome:
-    # The first import loads pyarrow, which takes too long for the event loop.
-    await run_in_thread(partial(import_module, "node.analytics.data.amending"))
     if text is None:
-        return await member.studies.amend(**changes)
+        return await amend(request, member, **changes)
     with staged_text("study.toml", text) as file:
-        return await member.studies.amend(file=file, **changes)
+        return await amend(request, member, file=file, **changes)
 
 
 async def _query(method: str, request: Request, member: Member, wait_s: float = QUERY_WAIT_S, **query: Any) -> Any:

@@ -84,7 +84,7 @@ async def test_a_study_is_proposed_and_approved_with_an_upload_and_with_a_data_s
     east, north = await visit("east"), await visit("north")
 
     await east.page.get_by_role("link", name="Studies").click()
-    await east.page.get_by_text("Propose a study").click()
+    await east.page.get_by_text("Propose a study file").click()
     await east.page.get_by_label("Study file").set_input_files(tmp_path / "study.toml")
     await east.page.get_by_role("button", name="Propose").click()
     await east.page.get_by_role("button", name="Yes", exact=True).click()

@@ -76,7 +76,7 @@ class Crawler:
             asks = document is not None and any(SEEN in one.hidden for one in document.forms)
             if action is not None and status < 400:
                 self.questions[action] = asks and self.questions.get(action, True)
-            if action is not None and status < 400 and not asks and action != "jobs.new":
+            if action is not None and status < 400 and not asks and action not in ("jobs.new", "studies.new"):
                 skipped.add(action)
             await self.follow_links()
 

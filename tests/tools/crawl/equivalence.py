@@ -9,7 +9,7 @@ from tests.tools.crawl.checks import operation_of
 ID = re.compile(r"\b[0-9a-f]{8,64}\b")
 REVIEWED = re.compile(r"\.(approve|confirm|grant|sign|support)$")
 """The actions whose confirmation shows the record's terms, and so differs for each."""
-SLOW = ("jobs.new", "models.predict_here", "resources.lease")
+SLOW = ("jobs.new", "models.predict_here", "resources.lease", "studies.new")
 """These start a process or wait, so a brief crawl only compares their forms with the operations' rows."""
 
 
@@ -62,4 +62,4 @@ class Equivalence:
         names = frozenset(field.name for field in form.fields)
         if self.is_thorough and REVIEWED.search(action):
             return action, names, frozenset(form.hidden.values())
-        return action, names
+        return action, names, form.hidden.get("kind")

@@ -19,6 +19,7 @@ VALUES = {
     "q": "1",
     "salt": "ab" * 16,
     "text": RULE.format(name="fresh", data="patients"),
+    "spend": "1",
     "why": WHY,
 }
 """By field name, for fields that are required and empty."""
@@ -52,6 +53,9 @@ def filled(form):
         elif field.kind == "file":
             if "required" in field.attributes or field.name == "upload@":
                 values.append((field.name, FILES.get(operation_of(form), ("rows.csv", table(OWNER)))))
+        elif field.name == "outcome":
+            # It is optional, because a formula can replace it.
+            values.append((field.name, "disease"))
         elif field.kind == "select":
             values += [(field.name, value) for value in _chosen(field)]
         elif operation_of(form) == "jobs.new" and field.name in ("name", "purpose"):

@@ -26,7 +26,7 @@ from node.engine.training.activities import ACTIVITIES
 from node.learning.evaluation.reports import RULE_TITLES
 from node.ledger.messages.endings import JOB_DEPARTURES, JOB_ENDINGS, UNEXPLAINED_LEAVE
 from node.tables import PersonColumn
-from node.web import charts, connection_failures, outcomes, remedies, sign_in
+from node.web import charts, connection_failures, outcomes, query_forms, remedies, sign_in
 from node.web.i18n import CATALOGUES, LANGUAGES, Translations, catalogue
 from node.web.query_advice import ADVICE
 from tests.tools import inbox_items
@@ -53,7 +53,6 @@ NOT_ON_PAGES = (
     *("cli/", "api/simulation/", "api/membership/refounding.py", "api/datasets/addition.py"),
     *("api/training/script_exports.py", "learning/backends/trained_export.py"),
     *("app/authoring/drafts/script", "app/authoring/drafts/variables.py"),
-    *("analytics/data/drafting.py", "analytics/data/private_drafting.py"),
 )
 """Only a terminal or a program gets the findings of these files, so they need no translation."""
 RECOGNIZED = ACTIVITIES | JOB_ENDINGS | JOB_DEPARTURES
@@ -79,6 +78,9 @@ def english():
     }
     texts |= {*METRIC_TITLES.values(), *RULE_TITLES.values()}
     texts |= {*remedies.FLAG_LABELS.values(), *remedies.FIELD_NAMES.values()}
+    texts |= {*remedies.ACCEPTANCES.values(), *query_forms.TITLES.values(), *query_forms.FAMILY_NAMES.values()}
+    fields = (*query_forms.FIELDS.values(), *query_forms.OWN_FIELDS.values())
+    texts |= {text for field in fields for text in (field.label, field.blank) if text}
     texts |= {place.label for place in remedies.PLACES.values()}
     texts |= {*remedies.LABELS.values(), *summary.LABELS, *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
     texts |= {*study_text.EXACT_RISKS, study_text.WITHOUT_EXACT, study_text.PRIVATE_LIMITS, study_text.WITHOUT_PRIVATE}

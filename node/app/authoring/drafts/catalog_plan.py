@@ -233,7 +233,7 @@ def _cohorts(names: Collection[str]) -> dict[str, Any]:
 def _notes(entries: Mapping[str, _Entry], disclosure: str) -> tuple[str, ...]:
     notes = []
     if left_out := [name for name, entry in entries.items() if entry.fields is None]:
-        notes.append(f"left out {listed(left_out)}; the file says why")
+        notes.append(Message.of("left out {columns}; the file says why", columns=listed(left_out)))
     if unfilled := [name for name, entry in entries.items() if entry.unfilled]:
         notes.append(
             Message.note(
@@ -244,8 +244,9 @@ def _notes(entries: Mapping[str, _Entry], disclosure: str) -> tuple[str, ...]:
             )
         )
     if whole := [name for name, entry in entries.items() if _CODES in entry.comments]:
-        notes.append(f"these count as numeric; give `levels` to any with codes, such as an outcome: {listed(whole)}")
-    notes.append("the catalog has no missing codes, such as -9; add those that you know")
+        template = "these count as numeric; give `levels` to any with codes, such as an outcome: {columns}"
+        notes.append(Message.of(template, columns=listed(whole)))
+    notes.append(Message.of("the catalog has no missing codes, such as -9; add those that you know"))
     if disclosure == "private":
-        notes.append("when all ranges and levels in the file are public ones, set confirmed_public = true")
+        notes.append(Message.of("when all ranges and levels in the file are public ones, set confirmed_public = true"))
     return tuple(notes)

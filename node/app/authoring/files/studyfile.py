@@ -240,29 +240,34 @@ def read_study_file(path: Path) -> StudyFile:
             )
         ) from error
     try:
-        plan_keys = (*Plan.model_fields, "derived")
-        _require_known("", fields, [*(key for key in StudyFile.model_fields if key != "plan"), *plan_keys])
-        is_exclusive_written = "exclusive" in fields
-        plan = _plan({key: fields.pop(key) for key in plan_keys if key in fields})
-        study = _validated(fields, plan)
-        if plan.disclosure != "guarded" and plan.exclusive and is_exclusive_written:
-            raise StudyFileError(
-                Message.of(
-                    "only a guarded study can be exclusive, but this one is {mode}: remove `exclusive = true`",
-                    mode=plan.disclosure,
-                )
-            )
-        if plan.disclosure == "private" and not study.confirmed_public:
-            raise StudyFileError(
-                Message.of(
-                    "all members can read a private study's plan without noise, and a draft takes its ranges, levels "
-                    "and missing codes from your rows. Replace them with public ones, or check that they are public. "
-                    "Then set confirmed_public = true at the top of the file"
-                )
-            )
-        return study
+        return study_from(fields)
     except (AnalyticsError, StudyFileError) as error:
         raise StudyFileError(Message.of("{path}: {error}", path=path, error=error)) from error
+
+
+def study_from(fields: dict[str, Any]) -> StudyFile:
+    """The study in a parsed file, which this consumes. Raises `AnalyticsError` and `StudyFileError`."""
+    plan_keys = (*Plan.model_fields, "derived")
+    _require_known("", fields, [*(key for key in StudyFile.model_fields if key != "plan"), *plan_keys])
+    is_exclusive_written = "exclusive" in fields
+    plan = _plan({key: fields.pop(key) for key in plan_keys if key in fields})
+    study = _validated(fields, plan)
+    if plan.disclosure != "guarded" and plan.exclusive and is_exclusive_written:
+        raise StudyFileError(
+            Message.of(
+                "only a guarded study can be exclusive, but this one is {mode}: remove `exclusive = true`",
+                mode=plan.disclosure,
+            )
+        )
+    if plan.disclosure == "private" and not study.confirmed_public:
+        raise StudyFileError(
+            Message.of(
+                "all members can read a private study's plan without noise, and a draft takes its ranges, levels "
+                "and missing codes from your rows. Replace them with public ones, or check that they are public. "
+                "Then set confirmed_public = true at the top of the file"
+            )
+        )
+    return study
 
 
 def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
