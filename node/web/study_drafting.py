@@ -36,7 +36,8 @@ from node.web.studies import described_columns
 
 _TERMS: Final = ("name", "purpose", "owners", "analysts", "quota", "expires", "confirmed_public")
 """The keys of a study file that have a field."""
-_TERM_LINE: Final = re.compile(rf"^(?:{'|'.join(_TERMS)}) = (?:\[\n[^]]*\])?.*\n", re.MULTILINE)
+_TERM_LINE: Final = re.compile(rf"^(?:# Review it|(?:{'|'.join(_TERMS)}) = (?:\[\n[^]]*\])?).*\n", re.MULTILINE)
+"""Their lines in a drafted file, and its advice for the command line."""
 _ENTRIES: Final = (*_TERMS, *AboutTable.model_fields, "subgroups")
 """The fields that change a draft without drafting it again."""
 
@@ -60,7 +61,7 @@ async def review_step(member: Member, request: Request) -> PageData:
         "voters": await drafting.voters(member),
         "remedies": controls_for(Message(draft.error, *notes), "studies.new"),
         "needs_upload": drafting.needs_upload(request, draft),
-        "notes": [note for note in notes if not has_code(note, "column-left-out")],
+        "notes": [note for note in notes if not has_code(note, "column-left-out", "draft-unfilled")],
         "unused": [Message(note).fields for note in notes if has_code(note, "column-left-out")],
         "plan": None,
         "file_error": "",

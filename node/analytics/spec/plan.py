@@ -434,7 +434,8 @@ def parse_plan(fields: Mapping[str, Any]) -> Plan:
     try:
         return Plan.model_validate(fields)
     except ValidationError as error:
-        raise AnalyticsError("invalid plan: " + edited(describe_errors(error), _printable)) from error
+        problem = edited(describe_errors(error), _printable)
+        raise AnalyticsError(Message.of("invalid plan: {error}", error=problem)) from error
 
 
 def _printable(message: str) -> str:
