@@ -1,9 +1,11 @@
 """The encodings of numeric features in bins, as the first step of an MLP or a linear model."""
 
-from typing import Final
+from typing import Any, Final
 
+import numpy as np
 import torch
 from torch import nn
+from torch.nn.functional import embedding_bag
 
 from node.learning.data.binning import bins_of, edges_of
 from node.learning.spec.models import Logistic
@@ -72,8 +74,12 @@ class PiecewiseLinear(nn.Module):
         at_edges = self.at_edges[reach + first : reach + last + 1]
         table = torch.bmm(at_edges.expand(features, -1, -1), binned.unflatten(0, (features, bins)))
         others = torch.addmm(layer.get_parameter("bias"), inputs, plain)
-        shares = _interpolation(below - first, positions - below, len(at_edges))
-        return others + torch.mm(shares, table.flatten(0, 1))
+        lower = below - first + torch.arange(features) * len(at_edges)
+        fractions = positions - below
+        entries = torch.cat([lower, lower + 1], 1)
+        shares = torch.cat([1 - fractions, fractions], 1)
+        interpolated: torch.Tensor = _WeightedSums.apply(table.flatten(0, 1), entries, shares)
+        return others + interpolated
 
     def _positions(self, inputs: torch.Tensor) -> torch.Tensor:
         """The numeric features, in units of one bin."""
@@ -107,15 +113,27 @@ class Triangular(nn.Module):
         return torch.cat([inputs, torch.relu(1 - distances).flatten(1)], 1)
 
 
-def _interpolation(below: torch.Tensor, fractions: torch.Tensor, edges: int) -> torch.Tensor:
-    """A sparse matrix of shape (rows, features * edges), which divides each value between edge `below` and the next."""
-    count, features = below.shape
-    columns = below + torch.arange(features) * edges
-    rows = torch.arange(count).unsqueeze(1).expand(count, 2 * features)
-    return torch.sparse_coo_tensor(
-        torch.stack([rows.flatten(), torch.stack([columns, columns + 1], 2).flatten()]),
-        torch.stack([1 - fractions, fractions], 2).flatten(),
-        (count, features * edges),
-        check_invariants=False,
-        is_coalesced=True,
-    )
+class _WeightedSums(torch.autograd.Function):
+    """For each row, the sum of `table[entries] * shares`. Only the table gets a gradient.
+
+    This is `embedding_bag`, whose own backward pass is many times slower than its forward pass. The gradient is the
+    same kind of sum with rows and entries exchanged, so both passes can use the fast kernel.
+    """
+
+    @staticmethod
+    def forward(ctx: Any, table: torch.Tensor, entries: torch.Tensor, shares: torch.Tensor) -> torch.Tensor:
+        ctx.save_for_backward(entries, shares)
+        ctx.table_length = len(table)
+        return embedding_bag(entries, table.detach(), mode="sum", per_sample_weights=shares)
+
+    @staticmethod
+    def backward(ctx: Any, *gradients: Any) -> tuple[torch.Tensor, None, None]:
+        (gradient,) = gradients
+        entries, shares = ctx.saved_tensors
+        # NumPy sorts integers of up to 16 bits in linear time.
+        keys = entries.numpy().astype(np.min_scalar_type(ctx.table_length))
+        order = torch.from_numpy(keys.argsort(axis=None, kind="stable"))
+        rows = order // entries.shape[1]
+        counts = torch.bincount(entries.flatten(), minlength=ctx.table_length)
+        starts = counts.cumsum(0) - counts
+        return embedding_bag(rows, gradient, starts, mode="sum", per_sample_weights=shares.flatten()[order]), None, None

@@ -86,13 +86,14 @@ def test_no_bin_is_trained_on_fewer_than_five_rows(values):
 
 
 @pytest.mark.parametrize(("low", "high"), [(-5, 5), (-1, 2), (1, 2), (-2, -1), (0, 0), (4, 5)])
-def test_lookup_has_the_outputs_and_gradients_of_the_product_with_all_bins(low, high):
-    preprocessing = unscaled(NUMBER, DATE, NUMBER | {"name": "z"}, bins=48)
+@pytest.mark.parametrize("bins", [48, 192])
+def test_lookup_has_the_outputs_and_gradients_of_the_product_with_all_bins(low, high, bins):
+    preprocessing = unscaled(NUMBER, DATE, NUMBER | {"name": "z"}, bins=bins)
     generator = torch.Generator().manual_seed(0)
     network = load(preprocessing, torch.randn(preprocessing.length, generator=generator).numpy().tobytes()).double()
     encode, layer = network.embedding, network.layers[0]
     inputs = low + (high - low) * torch.rand(40, preprocessing.width, generator=generator, dtype=torch.float64)
-    # A bin is an eighth wide, so these are on edges.
+    # An eighth is a whole number of bins, so these are on edges.
     inputs[:20] = (8 * inputs[:20]).round() / 8
     signal = torch.randn(40, 8, generator=generator, dtype=torch.float64)
 
