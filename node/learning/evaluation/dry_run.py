@@ -30,6 +30,7 @@ from node.learning.spec.privacy import hints_for_job
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Blob, read_blob
 from node.learning.spec.trained_statistics import TrainedStatistics
+from node.tables.cache import caching_reads
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +85,7 @@ TRIAL: Final = TypeAdapter(Trial)
 """JSON codec for dry runs of programs, which run in a subprocess."""
 
 
+@caching_reads()
 def try_job(
     recipe_json: bytes,
     data: Path,

@@ -9,6 +9,8 @@ from node.base.ml.metrics import Evaluation
 from node.base.ml.ports import LearnerError
 from node.cli.jobs.check import print_trial
 from node.learning.evaluation.dry_run import try_job
+from node.tables.xlsx.archive import Archive
+from tests.tools.workbooks import write_sheet
 
 pytestmark = pytest.mark.tier("ci")
 
@@ -40,6 +42,24 @@ def test_it_scores_rows_that_it_did_not_train_on_and_says_what_would_leave(tmp_p
     assert trial.told.categories == {"sex": ("f",)}
     assert trial.update_values == 6
     assert trial.update_norm > 0
+
+
+def test_a_workbook_is_parsed_once_and_scores_like_its_csv_file(tmp_path, monkeypatch):
+    rows = [[20 + at % 60, "fm"[at % 2], int(at % 60 > 30)] for at in range(240)]
+    workbook = write_sheet(tmp_path / "rows.xlsx", [["age", "sex", "ill"], *rows])
+    expected, _ = tried(tmp_path, [",".join(map(str, row)) for row in rows])
+    parts, elements = [], Archive.elements
+
+    def counted_elements(archive, part):
+        parts.append(part)
+        return elements(archive, part)
+
+    monkeypatch.setattr(Archive, "elements", counted_elements)
+
+    trial = try_job(json.dumps(RECIPE).encode(), workbook, 3)
+
+    assert trial.held_out == expected.held_out
+    assert sum("worksheets/sheet" in part for part in parts) == 1
 
 
 def test_what_an_approval_would_say_is_said_before(tmp_path):
