@@ -4,6 +4,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Final, NotRequired, TypedDict
@@ -15,6 +16,8 @@ from node.api.oversight.audit_entries import AuditEntry, Filter, as_csv, entry_o
 from node.api.oversight.audit_permits import PermitInForce, permit_entry, permits_in_force
 from node.api.session import Session, run_in_thread
 from node.app.admin.audit_report import TIME_MS_MAX, Record, Report
+from node.app.consent.datasets.permit_status import permit_status
+from node.app.consent.datasets.status import Statuses
 from node.app.consent.lifecycle.audit_facts import Facts
 from node.app.consent.lifecycle.overview import is_stopped_job, withdrawal_stop
 from node.app.consent.lifecycle.store import journal_of
@@ -301,10 +304,15 @@ def _approved_uses(facts: Facts) -> Iterator[ApprovedUse]:
 
 def _state_of(facts: Facts, journal: Journal, subject: studies.StudyView | training.JobView) -> str:
     # Imported lazily: loads the kinds of query.
-    from node.app.daemon.studies.documents import study_summary
+    from node.app.daemon.studies.documents import is_paused, study_summary
 
     if isinstance(subject, training.JobView):
         return "stopped" if is_stopped_job(journal, subject) else subject.state.name.lower()
-    if withdrawal_stop(journal, Name.of(Kind.STUDY, subject.id)) is not None:
+    name = Name.of(Kind.STUDY, subject.id)
+    if withdrawal_stop(journal, name) is not None:
         return "withdrawn"
-    return study_state(study_summary(facts.state, subject, now_ms(facts.state)))
+    time_ms = now_ms(facts.state)
+    status = partial(permit_status, Statuses(facts.folder, facts.org, facts.state), name)
+    summary = study_summary(facts.state, subject, time_ms)
+    summary["paused"] = is_paused(subject, status, time_ms)
+    return study_state(summary)

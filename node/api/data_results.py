@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypedDict
 
+from node.api.permit_shapes import PermitSummary
 from node.app.text.units import counted
 from node.base.messages import Message
 from node.edge.rpc import Outcome
@@ -104,6 +105,7 @@ class LineageUse(TypedDict):
     id: str
     title: str
     state: str
+    paused: bool | None
     recipients: list[str]
     blocked: list[str]
 
@@ -234,6 +236,11 @@ def retired_text(retired: RetiredVersion) -> str:
     if replicas := ", ".join(retired["replicas"]):
         sentences.append(Message.of("Encrypted replicas are at: {orgs}.", orgs=replicas))
     return Message(" ").join(sentences)
+
+
+def permit_state(permit: PermitSummary | LineageUse) -> str:
+    """The state to show. A paused study keeps its permit, so its `state` is still `active`."""
+    return "paused" if permit["paused"] else permit["state"]
 
 
 def rebuild_summary(name: str, result: Joined) -> str:

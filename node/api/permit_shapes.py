@@ -12,6 +12,8 @@ class PermitSummary(TypedDict):
     program or member."""
     state: str
     """active, unconfirmed, stopped, expired or ended."""
+    paused: bool | None
+    """Whether it is a study in force that an opt-out has paused. None if an older server doesn't say."""
     title: str
     data: list[str]
     """Data sets as `owner/name`, and files by their path in the member's folder."""

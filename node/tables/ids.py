@@ -3,6 +3,7 @@
 import io
 import re
 import unicodedata
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -38,6 +39,8 @@ _EXACT_MAX: Final = {pa.float16(): 2**11, pa.float32(): 2**24, pa.float64(): EXA
 _ESCAPED: Final = re.compile(r"""^('|=")|"$""")
 """Spreadsheets keep an id as text with '007 or ="007"."""
 _TYPOGRAPHIC: Final = str.maketrans({"\N{MINUS SIGN}": "-", "\N{RIGHT SINGLE QUOTATION MARK}": "'"})
+_LIST_MARKS: Final = frozenset("\N{FULLWIDTH COMMA}\N{IDEOGRAPHIC COMMA}\N{FULLWIDTH SEMICOLON}\N{ARABIC COMMA}")
+_ASCII_MARK: Final = re.compile(f"[{re.escape(SEPARATORS)}]")
 _LOST_DIGITS: Final = Message.of(
     "are floating-point numbers that may have lost digits; export them as integers or text"
 )
@@ -100,6 +103,31 @@ def clean_ids(texts: Iterable[str | None], name: str) -> list[str]:
             )
         )
     return ids
+
+
+def first_list(unmatched: Sequence[str], has_rows: Callable[[Sequence[str]], bool]) -> str | None:
+    """The first of these ids that is really several. `has_rows` says whether any of some ids is in the table.
+
+    An ASCII separator can be part of an id, as in `Smith, John`. So it counts only if one of the parts is an id.
+    """
+    for id_ in unmatched:
+        if not _LIST_MARKS.isdisjoint(id_):
+            return id_
+    parts = {id_: _parts(id_) for id_ in unmatched if _ASCII_MARK.search(id_)}
+    suspects = [id_ for id_ in parts if parts[id_]]
+
+    def includes_list(count: int) -> bool:
+        return has_rows([part for id_ in suspects[:count] for part in parts[id_]])
+
+    if not suspects or not includes_list(len(suspects)):
+        return None
+    # Each search reads the whole column.
+    return suspects[bisect_left(range(1, len(suspects)), True, key=includes_list)]
+
+
+def _parts(line: str) -> list[str]:
+    stripped = (part.strip(BLANKS) for part in _ASCII_MARK.split(line))
+    return [part for part in stripped if part and not is_na(part)]
 
 
 def find_persons(

@@ -23,7 +23,7 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 
 from node.analytics.reports.numbers import share_text
 from node.api import Member
-from node.api.data_results import retired_text
+from node.api.data_results import permit_state, retired_text
 from node.api.oversight.audit_wording import display_text, grant_limits
 from node.api.oversight.permit_titles import described_label, described_title
 from node.api.study.text import PRIVATE_LIMITS, RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, WITHOUT_PRIVATE
@@ -126,6 +126,7 @@ class Pages:
             last_day=day_before,
             audit_wording=display_text,
             grant_limits=grant_limits,
+            permit_state=permit_state,
             permit_title=described_title,
             retired_text=retired_text,
             term_label=described_label,

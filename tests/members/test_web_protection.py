@@ -359,3 +359,22 @@ async def test_a_grant_is_extended_a_version_resumed_and_all_use_stopped_in_form
         assert (await member.permits.show(granted.hex()))["state"] == "stopped"
         entries = (await member.audit.trail(person="ann"))["entries"]
         assert "permit-stopped" in [entry["event"] for entry in entries], "a removed user can still be audited"
+
+
+async def test_several_ids_on_one_line_stop_the_form_and_the_command(tmp_path, monkeypatch):
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, admin), owner(m1) as member:
+        share_held_keys(monkeypatch, m1)
+        await add_rows(cluster, "m1/patients", "mrn,age\nN1,50\nN2,60\nN3、N4,70\n", tmp_path)
+        file = tmp_path / "ids.txt"
+        file.write_text("N1、N2\n", "utf-8")
+
+        for line in ("N1\N{FULLWIDTH COMMA}N2", "N8、N9", "N1, N2", "N9;N2"):
+            fields = {"name": "patients", "column": "mrn", "ids[lines]": f"Doe, Jo\n{line}\nRoe, Al"}
+            status, _, page = await admin.open("/do/data.exclude", fields, **CHINESE)
+            assert (status, f"“{line}”不匹配任何行" in visible(page)) == (422, True)
+        with pytest.raises(InvalidArgument, match="'N1、N2' matches no row, and seems to be several ids"):
+            await member.data.exclude("patients", column="mrn", ids=file)
+
+        excluded = await member.data.exclude("patients", column="mrn", ids=["N3、N4", "Doe, Jo"])
+
+        assert (excluded.version, excluded.rows, excluded.unmatched) == (2, 1, ("Doe, Jo",))

@@ -2,12 +2,17 @@
 
 import html
 import re
+from functools import partial
 
 import pytest
 
 from node.analytics.spec.descriptive import Crosstab
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.membership import NAME, State, Suspend, status_of
+from node.web import pages
+from tests.members.test_join_lineage import printed_by
+from tests.members.test_opt_out import owner, start_on_data_set
+from tests.members.test_opt_out_elsewhere import share_held_keys
 from tests.members.test_permit_commands import command
 from tests.members.test_web import dashboard
 from tests.members.test_web_members import vote
@@ -79,3 +84,23 @@ async def test_suspended_owner_blocks_the_study():
         assert "blocked" in await command(bench.cluster, "study", "list")
         assert re.search(r"suspended or left\W+m3", await command(bench.cluster, "study", "show", study))
         assert [use["state"] for use in await member.audit.approved_uses()] == ["blocked"]
+
+
+async def test_a_study_that_an_opt_out_has_paused_is_paused_in_every_page_and_command(tmp_path, monkeypatch):
+    async with study_cluster(2) as bench, dashboard(bench.cluster, org="m2") as (m2, _, browser), owner(m2) as member:
+        study = await start_on_data_set(bench, tmp_path)
+        monkeypatch.setattr(pages, "FRESH_S", 0)
+        share_held_keys(monkeypatch, m2)
+        lepton = partial(printed_by, m2)
+
+        async def assert_shown(state):
+            assert [use["state"] for use in await member.audit.approved_uses()] == [state]
+            for path in ("/studies", "/data", "/permits?kind=study", "/data/lineage?data=rows"):
+                assert {"active", "paused"} & set(states_on((await browser.open(path))[2])) == {state}, path
+            assert re.search(rf"state\W+{state}", await lepton(f"permit show {study}"))
+            assert f"study {study[:8]} ({state})" in await lepton("data show rows")
+
+        await member.data.exclude("rows", column="id", ids=[7])
+        await assert_shown("paused")
+        await member.studies.approve(study)
+        await assert_shown("active")

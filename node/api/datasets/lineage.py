@@ -189,6 +189,7 @@ def _use(permit: PermitSummary) -> LineageUse:
         "id": permit["id"],
         "title": permit["title"],
         "state": permit["state"],
+        "paused": permit["paused"],
         "recipients": permit["recipients"],
         "blocked": permit["blocked"],
     }

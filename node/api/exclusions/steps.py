@@ -22,7 +22,7 @@ from node.app.consent.datasets.lost_exclusions import (
     lost_exclusions,
     with_journal,
 )
-from node.app.consent.exclusions.filtering import retire, stored_table
+from node.app.consent.exclusions.filtering import find_excluded, retire, stored_table
 from node.app.consent.exclusions.inherited import Inherited
 from node.app.consent.exclusions.replacement import Replacements
 from node.app.consent.exclusions.survey import Survey, survey_versions
@@ -32,6 +32,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.text.units import counted
+from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.read_hints import ALL_ROWS, HIDDEN_ROWS, VISIBLE_ROWS, effective_hints, names_encoding
 from node.base.types import Digest
@@ -44,7 +45,7 @@ from node.edge.vault.sources import WORKBOOK
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.tables import TableError, open_rows, parse_read_as
-from node.tables.ids import columns_with
+from node.tables.ids import columns_with, first_list
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +105,10 @@ def prepare(
         )
     uses = uses_of_all(session, vault, survey.retired)
     new = replace(given, ids=new_ids)
-    return Exclusion(latest, before, after, new, registered, recorded, missing, survey, uses)
+    exclusion = Exclusion(latest, before, after, new, registered, recorded, missing, survey, uses)
+    if is_named:
+        _require_single_ids(vault, exclusion)
+    return exclusion
 
 
 async def describe(say: Callable[[str], None], vault: Vault, exclusion: Exclusion, given: IdList) -> Question:
@@ -288,6 +292,26 @@ def _with_earlier_choice_of_rows(after: Exclusions, before: Exclusions) -> Exclu
     others = [hint for hint in after.read_as if hint not in choices]
     earlier = [hint for hint in before.read_as if hint in choices]
     return replace(after, read_as=(*others, *earlier))
+
+
+def _require_single_ids(vault: Vault, exclusion: Exclusion) -> None:
+    """Several ids on one line would exclude nobody. Splitting it could exclude the wrong persons, for good."""
+
+    def has_rows(parts: Sequence[str]) -> bool:
+        ids = replace(exclusion.new, ids=tuple(parts))
+        try:
+            return bool(find_excluded(stored_table(vault, exclusion.latest), [ids], exclusion.after).found)
+        except ExplainedError:
+            return False  # The survey reports a version that cannot be searched.
+
+    if (line := first_list(exclusion.unmatched, has_rows)) is not None:
+        raise InvalidArgument(
+            Message.of(
+                "nobody was excluded, because {line!r} matches no row, and seems to be several ids. Write one id on "
+                "each line",
+                line=line,
+            )
+        )
 
 
 def _no_match_warning(vault: Vault, latest: Version, column: str, ids: Sequence[str], exclusions: Exclusions) -> str:

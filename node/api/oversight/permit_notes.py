@@ -144,9 +144,14 @@ def data_notes(reach: Reach, item: Item) -> Iterator[str]:
         yield _data_note(reach, item.permit)
 
 
+def is_paused_study(reach: Reach, permit: Permit) -> bool:
+    """Whether a permit in force is that of a study which an opt-out has paused."""
+    return permit.name.kind is Kind.STUDY and reach.status_of(permit.name).is_retired
+
+
 def _data_note(reach: Reach, permit: Permit) -> str:
     status = reach.status_of(permit.name)
-    if permit.name.kind is Kind.STUDY and status.is_retired:
+    if is_paused_study(reach, permit):
         return Message.note(
             "study-paused",
             "The study is paused, because persons were excluded from its data. To resume it, run: "

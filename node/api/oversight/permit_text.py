@@ -5,7 +5,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
-from node.api.oversight.permit_notes import data_notes, held_back, notes_of
+from node.api.oversight.permit_notes import data_notes, held_back, is_paused_study, notes_of
 from node.api.oversight.permit_titles import described_title
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
 from node.app.consent.entries.acceptances import accepted_for
@@ -51,6 +51,7 @@ def summary_of(reach: Reach, item: Item) -> PermitSummary:
         "id": permit.name.id,
         "kind": permit.name.kind.name.lower(),
         "state": item.state,
+        "paused": item.state == "active" and is_paused_study(reach, permit),
         "title": one_line(permit.title),
         "data": [one_line(data) for data in _data(permit)],
         "recipients": [one_line(org) for org in permit.orgs],

@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from node.api.data_results import permit_state
 from node.api.oversight.permit_text import expiry_text, limits_text, recipients_text, summary_rows
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.app.text.timestamps import iso
@@ -55,7 +56,7 @@ def show(context: typer.Context, permit: PermitId, json: Json = False) -> None:
     if json:
         print_json(details)
         return
-    rows = [("id", details["id"]), ("state", details["state"]), *summary_rows(details), *details["terms"].items()]
+    rows = [("id", details["id"]), ("state", permit_state(details)), *summary_rows(details), *details["terms"].items()]
     print_table("Permit", ["", ""], rows)
     _print_entries(details)
 
@@ -169,7 +170,7 @@ def _print_permits(title: str, permits: Sequence[PermitSummary], *, with_state: 
         {
             "id": permit["id"][:12],
             "kind": permit["kind"],
-            "state": permit["state"] if with_state else "",
+            "state": permit_state(permit) if with_state or permit["paused"] else "",
             "what": permit["title"],
             "data": ", ".join(permit["data"]),
             "recipients": recipients_text(permit),

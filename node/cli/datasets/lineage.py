@@ -3,7 +3,7 @@
 from rich.text import Text
 from rich.tree import Tree
 
-from node.api.data_results import LineageNode, LineageUse, retired_text
+from node.api.data_results import LineageNode, LineageUse, permit_state, retired_text
 from node.cli.basics import console, print_text, sanitize, suggest
 
 
@@ -57,7 +57,7 @@ def _data_text(node: LineageNode) -> str:
 
 def _use_text(use: LineageUse) -> str:
     recipients = [f"{org} (blocked)" if org in use["blocked"] else org for org in use["recipients"]]
-    text = f"{use['kind']} {use['id'][:8]} ({use['state']}): {use['title']}"
+    text = f"{use['kind']} {use['id'][:8]} ({permit_state(use)}): {use['title']}"
     return f"{text}; recipients: {', '.join(recipients)}" if recipients else text
 
 

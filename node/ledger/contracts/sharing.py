@@ -187,12 +187,6 @@ def authorized_by(sharing: View, data: str, recipient: OrgId) -> Digest | None:
     return grant.transaction if grant is not None and grant.in_force else None
 
 
-def is_unauthorized(sharing: View, data: str, recipient: OrgId) -> bool:
-    """Whether the owner has withdrawn the recipient's latest authorization for the data set."""
-    grant = sharing.load(Grant, f"grant/{data}/{recipient}")
-    return grant is not None and not grant.in_force
-
-
 def may_receive(sharing: View, data: str, recipient: OrgId) -> bool:
     """Whether the recipient may receive the data set now."""
     return authorized_by(sharing, data, recipient) is not None

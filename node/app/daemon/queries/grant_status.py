@@ -3,12 +3,14 @@
 The ledger's own state says only what was last decided. `ConsentReport` adds what only the owner's journal knows.
 """
 
+from itertools import islice
 from typing import Final, NamedTuple
 
 from node.app.consent.entries import declines
 from node.app.consent.entries.shown import id_in
+from node.base.codec import decode
 from node.base.messages import Message
-from node.base.types import OrgId
+from node.base.types import OrgId, data_owner
 from node.edge.rpc import LISTED_MAX
 from node.ledger.contracts import access, membership, sharing
 from node.ledger.contracts.access import Basis, State, store
@@ -17,6 +19,7 @@ from node.ledger.messages import refusal_message
 from node.ledger.state import Readable
 
 _DECLINED: Final = frozenset(declines.REASONS) - {declines.ENDED}
+_AUTHORIZATIONS_MAX: Final = 10 * LISTED_MAX
 DECLINE_MS: Final = 30_000
 """How long an owner's daemon is given to decline a rule's grant that has no key with which to confirm it."""
 
@@ -65,7 +68,7 @@ def _valid_status(state: Readable, basis: Basis, time_ms: int) -> Status:
         return Status("blocked", why_not)
     if _may_be_barred(state, basis, time_ms):
         why_not = Message.of(
-            "{owner} has revoked earlier access to this data set, so it must first confirm its rule's decision.",
+            "{owner} has revoked earlier access to its data, so it must first confirm its rule's decision.",
             owner=access.owner_of(basis),
         )
         return Status("waiting", why_not)
@@ -88,12 +91,17 @@ def _is_confirmed(state: Readable, basis: Basis, time_ms: int) -> bool:
 
 
 def _has_lost_access(state: Readable, basis: Basis) -> bool:
-    """Whether the owner has ever revoked the recipient's request or authorization for this data set."""
-    if sharing.is_unauthorized(view(state, sharing.NAME), basis.data, basis.recipient):
-        return True
+    """Whether the owner has ever revoked a request or an authorization of the recipient.
+
+    Any data set counts: a bar extends to the copies and the derived data sets, which only the owner knows.
+    """
+    owner = access.owner_of(basis)
+    for key, value in islice(view(state, sharing.NAME).scan(f"grant/{owner}/"), _AUTHORIZATIONS_MAX):
+        if key.endswith(f"/{basis.recipient}") and not decode(sharing.Grant, value).in_force:
+            return True
     entries = view(state, access.NAME)
     for id_ in entries.listed(f"by-{basis.recipient}", LISTED_MAX):
         earlier = store.request(entries, id_in(id_))
-        if earlier is not None and earlier.data == basis.data and earlier.state is State.REVOKED:
+        if earlier is not None and data_owner(earlier.data) == owner and earlier.state is State.REVOKED:
             return True
     return False

@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +23,7 @@ from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.daemon.studies.charges import why_other_limit, why_unpaid
+from node.app.daemon.studies.documents import is_paused
 from node.app.daemon.studies.own_fits import OwnFits
 from node.app.daemon.studies.own_tables import OwnTables
 from node.app.daemon.studies.owners import OwnerConsent
@@ -121,9 +123,8 @@ class StudyData:
 
     def is_paused(self, study: StudyView) -> bool:
         """Whether an open study waits for this member to accept an exclusion of persons from its data."""
-        is_open = study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
         now_ms = later_ms(self._state, self._clock.now().wall_ms)
-        return is_open and not study.is_expired(now_ms) and self._rows.status(Kind.STUDY, study.id).is_retired
+        return is_paused(study, partial(self._rows.status, Kind.STUDY, study.id), now_ms)
 
     def why_not_asked(self, study: StudyView, query: JobView) -> str | None:
         """Like `why_not`, for one query. Raises `AnalyticsError` if the query is invalid."""

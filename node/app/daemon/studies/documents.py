@@ -1,6 +1,6 @@
 """The operator's documents of studies and queries."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
@@ -18,6 +18,7 @@ from node.base.messages import Message
 from node.base.ml.accounting import epsilon_of
 from node.base.ports import StateReader
 from node.base.types import OrgId
+from node.core.permits.status import DataStatus
 from node.edge.rpc.study_shapes import QueryResult, QueryState, QuerySummary, StudyPrivacy, StudySite, StudySummary
 from node.engine.obsolete import why_obsolete
 from node.engine.training.algorithms.statistics import plan_of
@@ -70,6 +71,12 @@ def study_summary(state: StateReader, study: StudyView, now_ms: int) -> StudySum
         "deferred": [] if is_expired else list(study.deferred),
         "following": False,
     }
+
+
+def is_paused(study: StudyView, status: Callable[[], DataStatus], now_ms: int) -> bool:
+    """Whether an open study waits for this member to accept an opt-out. `status` reads that of its permit's data."""
+    is_open = study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
+    return is_open and not study.is_expired(now_ms) and status().is_retired
 
 
 def _former_members(state: StateReader, terms: studies.StudyTerms) -> list[str]:

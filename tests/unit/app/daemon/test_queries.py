@@ -121,6 +121,28 @@ def test_a_rules_grant_after_a_revocation_waits_until_the_owner_declines_it():
     assert status(second) == "refused"
 
 
+@pytest.mark.parametrize("way", ["request", "authorization"])
+def test_a_rules_grant_waits_after_a_revocation_for_another_data_set_of_its_owner(way):
+    bench = ContractBench(ACCESS, ("ada", "bob", "cem"))
+    for name in ("rows", "derived"):
+        bench.call("ada", "register", Register(name, Digest(bytes(32))), contract=SHARING)
+    bench.state.apply(Writes(((HEAD_KEY, encode(Head(Height(9), 0))),), ()))
+    allowing = rules.RuleSet("open", ("rows", "derived"), (), (), rules.Otherwise(rules.Outcome.ALLOW, ""))
+    bench.call("ada", "deploy", rules.Deploy(allowing), contract=rules.RULES)
+
+    def ask(org, data):
+        return bench.call(org, "request", Ask(data, "p", Operation.DOWNLOAD, None, ""))[0]
+
+    if way == "request":
+        bench.call("ada", "revoke", Revoke(ask("bob", "ada/rows"), "Ended."))
+    else:
+        bench.call("ada", "authorize", Authorize("ada/rows", OrgId("bob")), contract=SHARING)
+        bench.call("ada", "unauthorize", Unauthorize("ada/rows", OrgId("bob")), contract=SHARING)
+    requests = [ask(org, "ada/derived").hex() for org in ("bob", "cem")]
+
+    assert [read("access", bench.state, {"request": id_})[0]["status"] for id_ in requests] == ["waiting", "granted"]
+
+
 @pytest.mark.parametrize(("operation", "later"), [(Operation.DOWNLOAD, "waiting"), (Operation.COMPUTE, "granted")])
 def test_a_rules_grant_after_a_withdrawn_authorization_waits_for_its_key_or_its_time(operation, later):
     bench = ContractBench(ACCESS, ("ada", "bob"))
