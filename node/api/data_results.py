@@ -243,6 +243,18 @@ def permit_state(permit: PermitSummary | LineageUse) -> str:
     return "paused" if permit["paused"] else permit["state"]
 
 
+def derived_summary(name: str, result: Joined) -> str:
+    """What a join, a conversion or a rebuild has added."""
+    version = Message.of(
+        "version {number} of {name} ({rows})", number=result.version, name=name, rows=counted(result.rows, "row")
+    )
+    if not result.is_changed:
+        return Message.of("Nothing has changed since {version}, so no version was added.", version=version)
+    if result.outcome is None:
+        return Message.of("Added {version} to your vault.", version=version)
+    return Message.of("Added {version} to your vault and registered it on the ledger.", version=version)
+
+
 def rebuild_summary(name: str, result: Joined) -> str:
     """What a rebuild has made of this data set."""
     return Message.of(

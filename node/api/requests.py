@@ -13,7 +13,7 @@ from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import GrantReview, Request
 from node.app.authoring.files.checks.data import request_problems
 from node.app.folder.settings import Folder
-from node.app.text.grant_text import terms_rows
+from node.app.text.grant_text import WHOLE_FILE, terms_rows
 from node.app.text.words import words as listed_words
 from node.base.findings.acceptance import accepting
 from node.base.locks import waiting_for_lock
@@ -184,25 +184,28 @@ class Requests:
         if outside_agreement:
             action = Message.of("grant this request outside any agreement")
         method = "grant-terms" if isinstance(call, access.GrantOnTerms) else "grant"
+        releases_rows = any(parse_operation(name) in access.ROW_OPERATIONS for name in terms["operations"])
         with accepting(accept), commenting(comment):
             self._confirm_and_get_id(
                 {**details, "agreement": terms["agreement"]},
                 action,
                 *terms_rows(terms),
                 ("effect", review["effect"]),
-                warnings=review["warnings"],
+                warnings=[*review["warnings"], WHOLE_FILE] if releases_rows else review["warnings"],
             )
             current, _ = await run_in_thread(lambda: review_grant(session, details, options))
             require_unchanged(details["data"], terms, current["terms"])
             outcome = await session.submit("access", method, call)
-        if any(parse_operation(name) in access.ROW_OPERATIONS for name in terms["operations"]):
+        if releases_rows:
             await note_withheld_key(session, details["data"], details["requester"])
         return outcome
 
     async def refuse(self, request: str, why: str) -> Outcome:
         """Refuse a request for a data set of this member. All members can read `why`."""
         check_reason(why)
-        id_ = self._confirm_and_get_id(await self.get(request), Message.of("refuse this request: {why}", why=why))
+        action = Message.of("refuse this request: {why}", why=why)
+        words = Message.of("Refuse this request, and publish your reason permanently to all members?")
+        id_ = self._confirm_and_get_id(await self.get(request), action, words=words)
         return await self._session.submit("access", "refuse", access.Refuse(id_, why))
 
     async def revoke(self, request: str, why: str, *, with_derived: bool = False) -> Outcome:
@@ -221,7 +224,7 @@ class Requests:
         return await self._session.submit("access", "cancel", access.Cancel(await self._id(request)))
 
     def _confirm_and_get_id(
-        self, request: Request, action: str, *terms: tuple[str, str], warnings: Sequence[str] = ()
+        self, request: Request, action: str, *terms: tuple[str, str], warnings: Sequence[str] = (), words: str = ""
     ) -> Digest:
         rows = (
             ("id", request["id"]),
@@ -232,9 +235,8 @@ class Requests:
             ("agreement", request["agreement"]),
             ("message", request["words"]),
         )
-        self._session.confirm(
-            Question((*rows, ("action", action), *terms), notes=tuple(warnings), parties=(request["requester"],))
-        )
+        question = Question((*rows, ("action", action), *terms), notes=tuple(warnings), parties=(request["requester"],))
+        self._session.confirm(replace(question, words=words or question.words))
         return Digest(bytes.fromhex(request["id"]))
 
     async def _id(self, request: str) -> Digest:

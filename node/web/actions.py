@@ -23,7 +23,7 @@ from node.app.operations.table import form_actions
 from node.base.errors import EXPLAINED
 from node.base.messages import Message
 from node.edge.rpc import Outcome
-from node.web import asking, drafting, scoring, studies, study_drafting
+from node.web import asking, deriving, drafting, scoring, studies, study_drafting
 from node.web.api.calls import CallRefused, Calls, Change, Running
 from node.web.confirmations import confirmation
 from node.web.dispatch import Handler, Unconfirmed, perform
@@ -39,6 +39,7 @@ LOGGED_FIELDS: Final = frozenset(
 """The fields that identify what an action applies to."""
 LOGGED_CHARACTERS_MAX: Final = 200
 HANDLERS: Mapping[str, Handler] = {
+    "data.drop_columns": deriving.drop_columns,
     "jobs.new": drafting.submit,
     "jobs.propose_draft": drafting.propose,
     "models.predict_here": scoring.predict,

@@ -22,6 +22,7 @@ from node.edge.rpc.inbox_shapes import ids_of
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
 from node.web.decisions import people
+from node.web.deriving import droppable_columns
 from node.web.opt_outs import opt_out_facts
 from node.web.pages import PageData
 from node.web.request_text import reason_text
@@ -82,7 +83,12 @@ async def lineage(member: Member, request: Request) -> PageData:
     node = await member.data.lineage(request.query_params.get("data", ""))
     status = await member.status()
     paused = [f"{status['org']}/{name}" for name in status.get("paused_data", ())]
-    return PageData("lineage.html", "Lineage", {"lineage": node, "is_paused": node["data"] in paused}, is_live=False)
+    facts = {
+        "lineage": node,
+        "is_paused": node["data"] in paused,
+        "columns": await droppable_columns(request, status["org"], node["data"]),
+    }
+    return PageData("lineage.html", "Lineage", facts, is_live=False)
 
 
 async def request(member: Member, request: Request) -> PageData:

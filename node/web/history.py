@@ -16,6 +16,7 @@ from node.api.audit import UNKNOWN_DATA
 from node.api.oversight.audit_entries import detail_rows, subject_text
 from node.api.oversight.audit_wording import failure_word, person_text, status_text
 from node.app.documents.auditfile import closes_rules, own_uses
+from node.app.text.timestamps import iso
 from node.base.environment import child_environment
 from node.web.pages import PageData
 from node.web.permissions import without_paths
@@ -27,6 +28,7 @@ LISTED = 50
 ENTRIES_SHOWN = 200
 _WORDING = {
     "unknown_data": UNKNOWN_DATA,
+    "iso": iso,
     "subject_text": subject_text,
     "detail_rows": detail_rows,
     "person_text": person_text,

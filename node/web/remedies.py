@@ -34,6 +34,7 @@ ACCEPTANCES: Final = {"shows-who-left": "I accept that the recipient can see who
 """The findings whose acceptance has a label of its own."""
 FLAG_LABELS: Final = {
     "outside_agreement": "Allow this outside our agreements, which then neither limit nor end it.",
+    "revert": "Make this earlier data the latest version again.",
     "with_derived": "Include the derived data sets.",
 }
 """Only flags that resolve a refusal. A message may also mention a flag because it is the cause."""
@@ -49,6 +50,9 @@ FIELD_NAMES: Final = {
     "unit": "Column that identifies persons",
     "environment": "Environment",
     "site_arguments": "Arguments at your site",
+    "on": "Column of ids",
+    "first": "Keep the earliest row by",
+    "last": "Keep the latest row by",
     "ids_max": "Most identifiers to test",
     "accept_exact": "Accept the risks of an exact study",
     "follow": "Approve later versions automatically",
@@ -121,6 +125,7 @@ PLACES: Final = {
     "data erase": Place("data.erase", "Erase retired versions", "/data#erasures"),
     "data exclude": Place("data.exclude", "Exclude persons", "/data"),
     "data fetch": Place("sharing.fetch", "Fetch the data", "/data"),
+    "data join": Place("data.join", "Join two data sets", "/data"),
     "data rebuild": Place("data.rebuild", "Review and rebuild", "/data#lineage"),
     "data request": Place("requests.ask", "Request access", "/data"),
     "data resume": Place("data.resume", "Resume a paused data set", "/data"),

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from starlette.requests import Request
 
 from node.api import NotAccepted, OutcomeUnknown, Question
-from node.api.data_results import Erased, Excluded, Removed, erasure_summary, rebuild_summary
+from node.api.data_results import Erased, Excluded, Joined, Removed, derived_summary, erasure_summary, rebuild_summary
 from node.api.joining import Invited
 from node.api.network import Vote
 from node.api.oversight.purging import summary
@@ -18,6 +18,7 @@ from node.app.operations.table import OPERATIONS
 from node.base.messages import Message
 from node.edge.rpc import AWAITS_SECOND, PENDING, DaemonRefused, Outcome
 from node.web.confirmations import Confirmation
+from node.web.deriving import join_error
 from node.web.dispatch import Unconfirmed, digest_of, review_without_paths
 from node.web.fields import BACK, ORIGIN, SEEN, Fields
 from node.web.opt_outs import exclusion_outcome
@@ -109,6 +110,8 @@ def failure_page(form: Submission, error: Exception) -> PageData:
     if isinstance(error, DoesNotFit):
         remarks += map(_violation, error.checked.fit.examples[:VIOLATIONS_MAX])
     why = without_paths(form.request, str(error))
+    if form.action == "data.join":
+        why = join_error(why)
     facts = {"why": why, "remarks": remarks, "origin": form.origin}
     if remedies := controls_for(why, form.action):
         # The next attempt asks again only if the remedies change the question.
@@ -170,6 +173,11 @@ def _remarks(form: Submission, arguments: Mapping[str, Any], result: Any) -> lis
         remarks += result.outcome.notes
     if isinstance(result, Excluded):
         remarks[:0] = exclusion_outcome(arguments["name"], result)
+    if isinstance(result, Joined):
+        remarks.insert(0, derived_summary(arguments["name"], result))
+    if form.action == "data.add":
+        added = Message.of("Added {name} to your vault and registered it on the ledger.", name=arguments["name"])
+        remarks.insert(0, added)
     if isinstance(result, Removed):
         remarks += _deletion_notes(result)
     if isinstance(result, Erased):

@@ -17,6 +17,7 @@ from node.edge.rpc import DaemonRefused, OperatorRefusal
 from node.engine.training.starts import stage_start
 from node.ledger.contracts.about import About
 from node.ledger.contracts.studies.store import about_key
+from node.web import pages
 from node.web.notifications.events import current_events
 from tests.members.test_purge import JOB, containing, events, models_of, named_after, stored
 from tests.members.test_web import dashboard
@@ -187,6 +188,23 @@ async def test_the_notice_outlasts_a_restart_and_a_failed_purge_is_reported_and_
 
 
 @pytest.mark.tier("release")
+@pytest.mark.tier("release")
+async def test_pages_announce_a_purge_at_its_date_and_record_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(pages, "FRESH_S", 0)
+    async with tree_members(tmp_path, 1, 100) as network, dashboard(network.cluster) as (m1, _, browser):
+        id_ = await stored(network, JOB | {"keep_until": (last := day(5))})
+        clock = RetentionClock(m1)
+
+        await clock.run(1)
+        assert f"will be purged after {last}" in (await browser.open("/"))[2]
+        assert f"keep its files until {last}" in (await browser.open(f"/jobs/{id_}"))[2]
+        await clock.run(20)
+
+        assert "will be purged" not in (await browser.open("/"))[2]
+        assert f"Files purged: job {id_[:8]}" in (await browser.open("/history/audit"))[2]
+        assert (await browser.open(f"/jobs/{id_}"))[0] == 200
+
+
 async def test_a_date_that_the_ledger_would_refuse_is_explained(tmp_path):
     date = day(-1)
     async with tree_members(tmp_path, 1) as network:

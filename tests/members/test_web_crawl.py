@@ -34,6 +34,7 @@ IN_CI = [
 ]
 
 ASKED_IN = {
+    "data.join": "web_protection",
     "data.rebuild": "join_lineage",
     "data.remove": "sharing_remotely",
     "data.resume": "opt_out_elsewhere",
@@ -95,6 +96,7 @@ def typed_forms(network):
     return {
         "contracts.deploy": {"text": RULE.format(name="fresh", data="visits")},
         "contracts.upgrade": {"text": RULE.format(name="limited", data="patients")},
+        "data.drop_columns": {"table": "patients", "name": "fewer", "omit[]": "disease"},
         "data.erase": {"name": "visits"},
         "linkages.approve": {
             "linkage": network.ids["linkage"],

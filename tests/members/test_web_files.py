@@ -187,3 +187,25 @@ async def test_a_draft_outlasts_its_upload(tmp_path, monkeypatch):
     assert 'name="name" value="Kept"' in resumed
     assert ['name="accept_header" value="yes" checked' in page for page in (expired, resumed)] == [True, False]
     assert 'name = "Kept"' in job_text(review)
+
+
+@pytest.mark.tier("release")
+async def test_an_upload_reports_its_success_and_a_repeated_one_promises_no_version(tmp_path):
+    async with member_with_rows(tmp_path) as (_, _, admin, _):
+
+        async def fields_for(rows):
+            return {**DESCRIPTION, "name": "ages", "path@": await upload(admin, "ages.csv", rows)}
+
+        first, second = b"age\n1\n2\n", b"age\n3\n4\n"
+        for rows in (first, second):
+            done = await admin.open("/do/data.add", await admin.confirmed("/do/data.add", await fields_for(rows)))
+            assert "Added ages to your vault and registered it on the ledger." in done[2]
+
+        status, _, latest = await admin.open("/do/data.add", await fields_for(second))
+        earlier = (await admin.open("/do/data.add", await fields_for(first)))[2]
+        reverting = (await admin.open("/do/data.add", await fields_for(first) | {"revert": "yes"}))[2]
+
+    assert (status, "same data as version 2 of ages" in latest) == (422, True)
+    assert ("same data as version 1 of ages" in earlier, 'name="revert"' in earlier) == (True, True)
+    assert "this adds a new version" in reverting
+    assert "will see the file's name" in words(reverting)

@@ -4,11 +4,14 @@ import html
 import json
 import re
 
+import pyarrow.parquet as pq
 import pytest
 
 from node.api import InvalidArgument
+from node.api.arguments import parse_moment
 from node.api.data_results import retired_text
 from node.app.documents.auditfile import audit_in, check_readable, readable_audit
+from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.users import Users
 from node.app.text.timestamps import iso
 from node.base.codec import encode
@@ -378,3 +381,54 @@ async def test_several_ids_on_one_line_stop_the_form_and_the_command(tmp_path, m
         excluded = await member.data.exclude("patients", column="mrn", ids=["N3、N4", "Doe, Jo"])
 
         assert (excluded.version, excluded.rows, excluded.unmatched) == (2, 1, ("Doe, Jo",))
+
+
+@pytest.mark.tier("release")
+async def test_a_join_and_a_copy_with_fewer_columns_are_made_in_forms(tmp_path, monkeypatch):
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, admin), owner(m1) as member:
+        share_held_keys(monkeypatch, m1)
+        await add_rows(cluster, "m1/wards", "id,ward,day\n1,7,1\n1,8,2\n2,9,1\n3,6,1\n", tmp_path)
+        await add_rows(cluster, "m1/labs", "mrn,chol,seen\n1,200,1\n1,210,3\n2,220,2\n", tmp_path)
+        fields = {"left": "wards", "right": "labs", "on": "id=mrn", "name": "both"}
+        assert "/do/data.join" in (await admin.open("/data"))[2]
+
+        for error, entries in (
+            ("many-to-many", {}),
+            ("neither table has a column", {"last": "date"}),
+            ("Keep the earliest row by", {"first": "day", "last": "day"}),
+            ("two different", {"right": "wards"}),
+            ("check the columns of the join", {"on": "ward=chol"}),
+        ):
+            assert_chinese((await admin.open("/do/data.join", fields | entries, **CHINESE))[2])
+            page = visible((await admin.open("/do/data.join", fields | entries))[2])
+            assert (error in page, "--" in page) == (True, False), page
+
+        joining = await submit(admin, "data.join", fields | {"last": "seen", "how": "left"})
+        copying = await submit(admin, "data.drop_columns", {"table": "m1/both", "name": "few", "omit[]": "ward"})
+        await member.data.exclude("wards", column="id", ids=[2])
+
+        assert "both 的第 1 版" in joining
+        assert "few 的第 1 版" in copying
+        (file,) = (await member.data.extract("few", tmp_path / "out")).files
+        assert pq.read_table(file).to_pydict() == {
+            "id": [1, 1, 3],
+            "day": [1, 2, 1],
+            "chol": [210, 210, None],
+            "seen": [3, 3, None],
+        }
+
+
+@pytest.mark.tier("release")
+async def test_the_audit_page_shows_a_period_of_several_days_with_all_times_in_utc(tmp_path):
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, admin):
+        await add_rows(cluster, "m1/rows", "age\n1\n", tmp_path)
+        for moment in ("01T23:59:59", "02T00:00:00", "03T23:59:59", "04T00:00:00"):
+            at_ms = parse_moment(f"2020-03-{moment}")
+            AuditTrail(m1.folder).record("data-exported", actor=None, data="m1/rows", at_ms=at_ms)
+
+        period = await read(admin, "/history/audit?data=rows&since=2020-03-02&until=2020-03-04")
+        whole = (await admin.open("/history/audit?data=rows"))[2]
+
+    assert re.findall(r"2020-03-(\d\d [\d:]+)", period) == ["03 23:59:59", "02 00:00:00"]
+    assert "sharing.register" in whole
+    assert "<time" not in whole, "a script would show it in the reader's zone"

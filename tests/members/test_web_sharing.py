@@ -1,11 +1,15 @@
 """Pages and commands show the same status of requests, grants and contracts, and the editor keeps its text."""
 
 import re
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from node.api import Member
-from node.ledger.contracts import membership, rules
+from node.api.arguments import parse_moment, parse_until
+from node.app.text import timestamps
+from node.ledger.contracts import access, agreements, membership, rules
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
@@ -15,7 +19,7 @@ from tests.members.test_membership import pass_motion
 from tests.members.test_sharing_remotely import CONTRACT, preset, text_of
 from tests.members.test_stop_remains import command
 from tests.members.test_web import dashboard
-from tests.tools.sharing import add_rows, fetched, grant, say
+from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, say
 
 DATA = "m1/rows"
 ENGLISH = re.compile(r"[A-Za-z]{2,} [a-z]+ [a-z]{2,}")
@@ -162,3 +166,49 @@ async def test_pages_show_the_granted_operations_and_all_that_a_revocation_ends(
             assert "bars that member from automatic grants" in question
         _, _, page = await browser.open("/data")
         assert re.search('<summary>Revoke an authorization</summary>\\s*<form[^>]*"/do/sharing.unauthorize"', page)
+
+
+@pytest.mark.tier("release")
+async def test_a_grant_says_what_the_recipient_sees_and_a_refusal_is_confirmed_as_one(tmp_path):
+    async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (_, _, browser):
+        await add_rows(cluster, DATA, "age\n1\n", tmp_path)
+        request = (await ask(cluster, "rows")).hex()
+
+        page = (await browser.open(f"/requests/{request}"))[2]
+        granting = await read(browser, "/do/requests.grant", {"request": request})
+        refusing = await read(browser, "/do/requests.refuse", {"request": request, "why": "否"}, "zh")
+
+        assert re.findall(r'href="([^"]+)" aria-current', page) == ["/data"]
+        assert "Copy with fewer columns" in page
+        assert "with all its columns, and sees the file's name" in granting
+        assert refusing.startswith("拒绝此申请")
+        assert refusing.endswith("拒绝 取消")
+
+
+@pytest.mark.tier("release")
+async def test_pages_show_an_agreement_and_its_grant_in_force_until_midnight_utc(tmp_path, monkeypatch):
+    async with (
+        Cluster(2, network="memory") as cluster,
+        dashboard(cluster) as (_, _, browser),
+    ):
+        await add_rows(cluster, DATA, "age\n1\n", tmp_path)
+        end_ms = parse_until("2099-12-31")
+        terms = agreements.Terms("Pilot", ("m1", "m2"), (DATA,), (PURPOSE,), (Operation.DOWNLOAD,), end_ms, "")
+        agreement = await say(cluster, "m1", "agreements", "draft", terms)
+        await say(cluster, "m2", "agreements", "sign", agreements.Sign(agreement))
+        request = await say(
+            cluster, "m2", "access", "request", access.Ask(DATA, PURPOSE, Operation.DOWNLOAD, agreement, "")
+        )
+        await say(cluster, "m1", "access", "grant", access.Grant(request))
+
+        for moment, state, status in (
+            ("2099-12-31T23:59:59", "in force", "granted"),
+            ("2100-01-01T00:00:00", "expired", "lapsed"),
+        ):
+            clock = SimpleNamespace(time_ns=partial(int, parse_moment(moment) * 1_000_000))
+            monkeypatch.setattr(timestamps, "time", clock)
+
+            page = await read(browser, "/data")
+            assert f"Pilot {state}" in page
+            assert page.count(f"m1/rows {status} m2") == 2
+            assert f"access to m1/rows {status}" in await read(browser, f"/requests/{request.hex()}")

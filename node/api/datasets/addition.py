@@ -60,6 +60,7 @@ def _summary(vault: Vault, name: str, file: str, row_count: int | None) -> list[
     notes = []
     if row_count is not None:
         notes.append(Message.of("Rows read from {file}: {count:,}.", file=file, count=row_count))
+    notes.append(Message.of("A member that you let fetch this data will see the file's name."))
     if vault.records.numbers(name):
         notes.append(
             Message.of("{name} exists already, so this adds a new version with only this file's data.", name=name)

@@ -50,7 +50,7 @@ async def join_data_sets(session: Session, sources: tuple[str, str], options: Jo
     """See `Data.join`."""
     require_none(name_problems("data set", new.name))
     if options.first and options.last:
-        raise InvalidArgument("pass either --first or --last")
+        raise InvalidArgument(Message.of("pass either {--first} or {--last}"))
     if options.how not in ("inner", "left"):
         raise InvalidArgument(f"--how must be inner or left, got {options.how!r}")
     joined = await make_join(session, sources, options, new)
@@ -70,7 +70,7 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
     vault = await session.vault()
     with deriving(session, vault, sources, name) as versions:
         if versions[0] == versions[1]:
-            raise InvalidArgument("name two different data sets")
+            raise InvalidArgument(Message.of("name two different data sets"))
         sides = []
         for version, key in zip(versions, keys, strict=True):
             with caching_reads(keeps_all_rows=True):
@@ -137,9 +137,13 @@ def _require_same_linkage(first: Side, second: Side) -> None:
 async def _read(session: Session, vault: Vault, version: Version, key: str, read_as: Sequence[str]) -> Side:
     name = version.name if version.received is None else version.data
     if version.kind not in TABLE_KINDS.values():
-        raise InvalidArgument(f"{name} is not a table: its kind is {version.kind}")
+        raise InvalidArgument(Message.of("{name} is not a table: its kind is {kind}", name=name, kind=version.kind))
     if version.plain_bytes > OPEN_BYTES_MAX:
-        raise InvalidArgument(f"{name} is too large to join in memory: its limit is {OPEN_BYTES_MAX:,} bytes")
+        raise InvalidArgument(
+            Message.of(
+                "{name} is too large to join in memory: its limit is {limit:,} bytes", name=name, limit=OPEN_BYTES_MAX
+            )
+        )
     await session.require_record("data-read-locally", data=version.data, version=version.number)
     side = await run_in_thread(lambda: read_side(_source(vault, version, name), name, key, parse_read_as(read_as)))
     notes = [Message(name, ": ", note) for note in side.notes]

@@ -19,6 +19,7 @@ from node.api.sharing import Sharing
 from node.api.tables import registered_schema
 from node.app.authoring.files.checks.data import description_problems
 from node.app.authoring.files.checks.values import name_problems
+from node.app.consent.datasets.exclusions import versions_among
 from node.app.consent.datasets.fetched_exports import exported_versions, known_exports
 from node.app.consent.entries.contents import contents_of
 from node.app.folder.settings import Folder
@@ -164,15 +165,39 @@ async def store_version(
         grants = await run_in_thread(lambda: covering_grants(session, new, filtered.content.kind, contents))
         for note in (*filtered.notes, *elsewhere, *grants):
             session.report(note)
-        if is_published:
+        duplicate = None
+        # Other versions must reach the vault even if they are duplicates, because it updates their origin.
+        if origin is None:
+            duplicate = await run_in_thread(lambda: _registered_duplicate(vault, new.name, filtered.content))
+        if not is_published:
+            session.confirm(Question(words=Message.of("Store {name} in your vault?", name=new.name)))
+        elif duplicate is None:
             session.confirm(Question(_confirmation_fields(new, filtered.content), notes=tuple(notes)))
-        else:
-            session.confirm(Question(words="Store this in your vault?"))
         advance = progress_counter(progress, filtered.content.plain_bytes)
+
+        def add(rows: Content) -> Version:
+            # Not earlier: opt-outs must also learn of a file that adds no version.
+            if duplicate is not None:
+                raise duplicate
+            return add_version(vault, rows, new, advance, origin)
+
         if record_sources is not None:
             await run_in_thread(record_sources)
         await run_in_thread(lambda: record_original(vault, folder, new.name, content))
-        return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
+        return await run_in_thread(lambda: filtered.add(add))
+
+
+def _registered_duplicate(vault: Vault, name: str, content: Content) -> DuplicateVersion | None:
+    """The error that adding this file would end with, so that no question promises a new version."""
+    versions = sorted(vault.records.look(name)[0], key=lambda version: version.order)
+    alike = [each for each in versions if (each.kind, each.plain_bytes) == (content.kind, content.plain_bytes)]
+    usable = [each for each in reversed(alike) if vault.exclusions.retired_by(each.root) is None]
+    if not usable or len(content.files) != 1:
+        return None
+    _, same = next(versions_among(vault, usable, [(content.plain_bytes, _sha256(content))]), (None, None))
+    if same is None or (same.transaction is None and same.copy_of is None):
+        return None  # `add_version` reuses a version that never reached the ledger.
+    return DuplicateVersion(name, same.number, is_latest=same is versions[-1] and not same.copy_of)
 
 
 async def publish_version(session: Session, vault: Vault, version: Version, new: NewVersion) -> Outcome:

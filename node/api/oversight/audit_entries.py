@@ -72,6 +72,7 @@ _LABELS: Final = {
     "amends": "amends study",
     "continues": "starts from the model of job",
 }
+_NOUN: Final = re.compile(r"[a-z][a-z ]*?(?= [0-9a-f]{8}\b|: )")
 _CSV_COLUMNS: Final = {
     "time": "Time (UTC)",
     "what": "Event",
@@ -226,7 +227,7 @@ def subject_text(fields: Mapping[str, Any]) -> str:
 def detail_rows(fields: Mapping[str, Any]) -> list[tuple[str, str]]:
     """The labels and texts of the fields that an entry shows only among its details."""
     return [
-        (_LABELS.get(name, name.replace("_", " ")), _detail(name, value))
+        (_LABELS.get(name, name.replace("_", " ")), _detail(name, value, fields))
         for name, value in fields.items()
         if name not in _HIDDEN and value not in (None, "", [])
     ]
@@ -247,11 +248,23 @@ def as_csv(entries: Iterable[AuditEntry]) -> Iterator[bytes]:
         yield text.getvalue().encode()
 
 
-def _detail(name: str, value: object) -> str:
+def _detail(name: str, value: object, fields: Mapping[str, Any]) -> str:
     """Lepton's fixed words are marked, so that a page can translate them."""
     text = _text(value)
-    if name in ("kind", "note", "operation"):
+    if name in ("kind", "note", "operation", "roles", "motion"):
         return words(text.split(", "))
+    if name == "purpose" and "linkage" in fields:
+        return word(text)
+    if name in ("what", "stopped", "filters"):
+        items = value if isinstance(value, list) else [value]
+        return Message(", ").join(_with_noun(str(item)) for item in items)
+    return text
+
+
+def _with_noun(text: str) -> str:
+    """Mark the first word of a title such as `study 5be1c0de (Heart)`, or of a filter such as `data: patients`."""
+    if match := _NOUN.match(text):
+        return Message(word(match[0]), text[match.end() :])
     return text
 
 

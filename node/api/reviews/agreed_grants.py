@@ -11,6 +11,7 @@ from node.app.consent.entries.grant_terms import agreed_basis
 from node.app.consent.entries.sharing_review import grant_review
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
+from node.app.text.grant_text import WHOLE_FILE
 from node.base.messages import Message
 from node.base.types import ZERO_DIGEST, Digest, data_owner
 from node.ledger.contracts import access, agreements, sharing
@@ -75,7 +76,8 @@ def review_agreed(session: Session, calls: Sequence[access.GrantAgreed]) -> tupl
         )
         rows.append((Message.of("grants {data}", data=data), grant))
     if any(call.granted.releases_rows for call in calls):
-        rows.append(("effect", Message.of("Once all parties have signed, the recipients can fetch the raw rows.")))
+        effect = Message.of("Once all parties have signed, the recipients can fetch the raw rows.")
+        rows.append(("effect", Message(effect, " ", WHOLE_FILE)))
     return rows, [finding for review in reviews for finding in review.findings]
 
 

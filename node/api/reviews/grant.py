@@ -14,7 +14,7 @@ from node.app.consent.entries.contents import version_contents
 from node.app.consent.entries.grant_terms import requested_terms
 from node.app.consent.entries.sharing_review import agreement_findings, grant_review
 from node.app.consent.entries.shown import Shown, id_in
-from node.app.text.grant_text import OUTSIDE_AGREEMENT, grant_effect, terms_document, versions_text
+from node.app.text.grant_text import OUTSIDE_AGREEMENT, WHOLE_FILE, grant_effect, terms_document, versions_text
 from node.app.text.timestamps import iso
 from node.base.messages import Message
 from node.base.types import ZERO_DIGEST, Digest, OrgId
@@ -153,7 +153,7 @@ def review_authorization(session: Session, call: sharing.Authorize, *, outside_a
         "This shares the raw data for any use: {org} can fetch {versions}.", org=call.recipient, versions=versions
     )
     rows = (("data", call.data), ("authorised organisation", call.recipient), ("effect", effect))
-    return Question(rows, notes=(*warnings, *reviewed.findings), parties=(call.recipient,))
+    return Question(rows, notes=(*warnings, *reviewed.findings, WHOLE_FILE), parties=(call.recipient,))
 
 
 def signature_findings(session: Session, terms: agreements.Terms | Digest) -> tuple[str, ...]:

@@ -54,7 +54,7 @@ ROWS: Final = (
             _DESCRIPTION,
             {"files": _DATA_FILE, "schema": Text, "replicas": Number, "revert": bool, **_READING},
         ),
-        form=Form({"path": FormFile, **_DESCRIPTION}, _READING),
+        form=Form({"path": FormFile, **_DESCRIPTION}, {**_READING, "revert": bool}),
         commands=("data add",),
     ),
     Operation(
@@ -68,6 +68,21 @@ ROWS: Final = (
         ),
         form=Form(optional={"names": Texts | Text, "relink": bool, "accept": Accept}),
         commands=("data rebuild",),
+    ),
+    Operation(
+        "data.join",
+        ADMIN,
+        "values",
+        form=Form(
+            {"left": Text, "right": Text, "on": Text, "name": Text},
+            {"how": Text, "first": Text, "last": Text, "label": Text, "purpose": Text, **_READING},
+        ),
+    ),
+    Operation(
+        "data.drop_columns",
+        ADMIN,
+        "values",
+        form=Form({"table": Text, "name": Text, "omit": Texts}, {"read_as": Texts, "accept": Accept}),
     ),
     Operation("data.lineage", Rule(("auditor", "approver")), "records"),
     Operation(

@@ -11,6 +11,7 @@ from node.ledger.contracts import access
 OUTSIDE_AGREEMENT = Message.finding(
     "outside-agreement", "This is outside your agreements with the recipient, so they neither limit nor end it."
 )
+WHOLE_FILE = Message.of("A recipient gets the whole file, with all its columns, and sees the file's name.")
 
 
 def terms_document(terms: access.GrantTerms) -> GrantTerms:

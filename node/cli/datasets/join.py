@@ -4,10 +4,9 @@ from typing import Annotated, Any
 
 import typer
 
-from node.api.data_results import Joined
+from node.api.data_results import Joined, derived_summary
 from node.cli.basics import Accept, Json, Yes, print_json, print_text
 from node.cli.common import call_member
-from node.cli.datasets.table import derived_summary
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
 from node.cli.ordering import result_first
 

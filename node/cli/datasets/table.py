@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from node.api.converting import NotConverted
-from node.api.data_results import Joined
+from node.api.data_results import derived_summary
 from node.api.tables import Checked
 from node.app.text.units import counted
 from node.base.config_files import read_config_text
@@ -227,12 +227,3 @@ def _read_text(path: Path) -> str:
         raise CommandError(f"{path} {error}") from error
     except UnicodeDecodeError as error:
         raise CommandError(f"{path} is not UTF-8 text; save it as UTF-8") from error
-
-
-def derived_summary(name: str, result: Joined) -> str:
-    """What a join, a conversion or a rebuild has added."""
-    version = f"version {result.version} of {name} ({counted(result.rows, 'row')})"
-    if not result.is_changed:
-        return f"Nothing has changed since {version}, so no version was added."
-    registered = "" if result.outcome is None else " and registered it on the ledger"
-    return f"Added {version} to your vault{registered}."

@@ -55,7 +55,9 @@ class DuplicateVersion(VaultError):
     """The vault has a version with exactly the same data."""
 
     def __init__(self, name: str, version: int, *, is_latest: bool = True) -> None:
-        text = f"this is the same data as version {version} of {name}: nothing was added"
+        text = Message.of(
+            "this is the same data as version {version} of {name}: nothing was added", version=version, name=name
+        )
         if not is_latest:
             text = Message(text, Message.of(". To make it the latest version again, pass {--revert}"))
         super().__init__(text)

@@ -98,6 +98,8 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
         await page.get_by_role("heading", name="Publish this permanently to all members?").wait_for()
         await member.look("question")
         await page.get_by_role("button", name="Publish").click()
+        await page.get_by_text("Added patients to your vault").wait_for()
+        await page.get_by_role("link", name="Continue").click()
         await page.get_by_role("row", name=f"Patients of {org}").first.wait_for()
 
     # Two sign an agreement.

@@ -27,6 +27,7 @@ from node.learning.evaluation.reports import RULE_TITLES
 from node.ledger.messages.endings import JOB_DEPARTURES, JOB_ENDINGS, UNEXPLAINED_LEAVE
 from node.tables import PersonColumn
 from node.web import charts, connection_failures, outcomes, query_forms, remedies, sign_in
+from node.web.deriving import JOIN_ERRORS
 from node.web.i18n import CATALOGUES, LANGUAGES, Translations, catalogue
 from node.web.query_advice import ADVICE
 from tests.tools import inbox_items
@@ -55,10 +56,11 @@ NOT_ON_PAGES = (
     *("app/authoring/drafts/script", "app/authoring/drafts/variables.py"),
 )
 """Only a terminal or a program gets the findings of these files, so they need no translation."""
-RECOGNIZED = ACTIVITIES | JOB_ENDINGS | JOB_DEPARTURES
+RECOGNIZED = JOIN_ERRORS | ACTIVITIES | JOB_ENDINGS | JOB_DEPARTURES
 STORED = dict(ChainMap(AUDIT_TEXTS, *PERMIT_TITLES.values()))
 """The templates of texts in the journal and the audit trail."""
 MESSAGE_SOURCES = (
+    "tables/joins.py",
     *(
         "engine/training/**/*.py",
         "engine/exchange/*.py",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.api.oversight.audit_entries import entry_of, subject_text
+from node.api.oversight.audit_entries import detail_rows, entry_of, subject_text
 from node.api.oversight.permit_titles import described_title
 from node.app.admin.audit_report import Record
 from node.app.consent.kinds.registry import KINDS, METHODS
@@ -42,3 +42,19 @@ def test_an_entry_is_exported_in_english_and_shown_in_chinese():
 
     assert entry["subject"] == "query aaaaaaaa in study bbbbbbbb (Stop), as CSV"
     assert shown.startswith("研究 bbbbbbbb 中的 查询 aaaaaaaa (Stop)")
+
+
+@pytest.mark.parametrize(
+    ("fields", "english", "chinese"),
+    [
+        ({"what": "request 59aafa72"}, "request 59aafa72", "请求 59aafa72"),
+        ({"stopped": ["study b8dc47c1 (job)"]}, "study b8dc47c1 (job)", "研究 b8dc47c1 (job)"),
+        ({"filters": ["data: match", "org: m2"]}, "data: match, org: m2", "数据: match, 机构: m2"),
+        ({"linkage": "a" * 64, "purpose": "match"}, "match", "匹配"),
+        ({"study": "a" * 64, "purpose": "match"}, "match", "match"),
+    ],
+)
+def test_only_leptons_words_in_a_detail_are_translated(fields, english, chinese):
+    ((_, text),) = detail_rows(fields)
+
+    assert (text, CHINESE.message(text)) == (english, chinese)

@@ -127,7 +127,7 @@ def test_a_rules_grant_waits_after_a_revocation_for_another_data_set_of_its_owne
     for name in ("rows", "derived"):
         bench.call("ada", "register", Register(name, Digest(bytes(32))), contract=SHARING)
     bench.state.apply(Writes(((HEAD_KEY, encode(Head(Height(9), 0))),), ()))
-    allowing = rules.RuleSet("open", ("rows", "derived"), (), (), rules.Otherwise(rules.Outcome.ALLOW, ""))
+    allowing = rules.RuleSet("open", ("derived", "rows"), (), (), rules.Otherwise(rules.Outcome.ALLOW, ""))
     bench.call("ada", "deploy", rules.Deploy(allowing), contract=rules.RULES)
 
     def ask(org, data):

@@ -1,0 +1,61 @@
+"""The forms that derive a data set: a join, and a copy with fewer columns."""
+
+import json
+from collections.abc import Sequence
+from typing import Final
+
+from starlette.requests import Request
+
+from node.api import InvalidArgument, Member
+from node.api.data_results import Joined
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import latest_record
+from node.base.messages import Message, recognize
+from node.base.threads import run_in_thread
+from node.base.types import OrgId
+from node.web.sessions import may
+
+JOIN_ERRORS: Final = {
+    "join-many-to-many": "the join is many-to-many: {count} of the ids repeat in {name}, and {other_count} in "
+    "{other}. Keep one row for each id with --first COLUMN or --last COLUMN, or remove the duplicates",
+    "join-no-values": "no matching row has a value in the column of --first or --last: choose another",
+    "join-no-column": "neither table has a column {column}: name the one with the visits' dates or numbers",
+    "join-other-column": "the ids repeat in {name}, which has no column {column}: name one of its columns",
+    "join-unordered": "column {column} of {name} has text, which has no order: name one with dates or numbers",
+}
+"""The plain errors of `node.tables.joins`, by the code of their entry in the catalogues."""
+
+
+def join_error(text: str) -> str:
+    """The same text, as a message that a page can translate."""
+    return recognize(text, JOIN_ERRORS)
+
+
+async def droppable_columns(request: Request, org: str, data: str) -> list[str]:
+    """Those of the latest version of `owner/name` in the vault, if the user may copy it."""
+    if not may(request, "data.drop_columns"):
+        return []
+    version = await run_in_thread(lambda: latest_record(Folder(request.app.state.folder), OrgId(org), data))
+    return [] if version is None else [column.name for column in version.columns]
+
+
+async def drop_columns(
+    request: Request,
+    member: Member,
+    *,
+    table: str,
+    name: str,
+    omit: Sequence[str],
+    read_as: Sequence[str] = (),
+    accept: Sequence[str] = (),
+) -> Joined:
+    """Store a conversion that only drops columns. A grant covers whole files, so this is how to share fewer."""
+    org = (await member.status())["org"]
+    columns = await droppable_columns(request, org, table if "/" in table else f"{org}/{table}")
+    if columns and set(columns) <= set(omit):
+        raise InvalidArgument(Message.of("The copy would have no columns. Keep at least one."))
+    # A list of strings in JSON is also one in TOML.
+    conversions = f"drop = {json.dumps(list(omit), ensure_ascii=False)}"
+    converted = await member.data.convert(table, name=name, conversions=conversions, read_as=read_as, accept=accept)
+    assert converted.stored is not None, "a conversion with a name is stored"
+    return converted.stored
