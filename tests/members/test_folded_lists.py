@@ -38,11 +38,11 @@ async def test_matches_and_fetched_copies_are_folded_until_their_result_is_remov
 
         page = (await admin.open("/data"))[2]
         (folded,) = re.findall(r"<details><summary>Intermediate data sets of m1/all.*?</details>", page, re.DOTALL)
-        rows = [f'<th scope="row">{name}</th>' for name in ("m1/half", "m2/claims")]
+        rows = [f'<th scope="row" class="name">{name}</th>' for name in ("m1/half", "m2/claims")]
         assert [(row in folded, page.count(row)) for row in rows] == [(True, 1)] * 2
-        assert '<th scope="row">half</th>' not in page
+        assert '<th scope="row" class="name">half</th>' not in page
         page = (await (await signed_in(m1, login, "ana", roles=["analyst"])).open("/data"))[2]
-        assert ("m1/all" in page, '<th scope="row">half</th>' in page) == (False, True)
+        assert ("m1/all" in page, '<th scope="row" class="name">half</th>' in page) == (False, True)
 
         await member.data.remove("all")
 
