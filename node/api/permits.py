@@ -1,7 +1,7 @@
 """Who may use this member's data now, according to its own journal."""
 
 import builtins
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
@@ -150,10 +150,12 @@ class Permits:
 
     async def list(self, *, all: bool = False) -> builtins.list[PermitSummary]:
         """List what waits for confirmation, and the permits in force. `all` adds ended ones and the pinned keys."""
+        return await self._summaries(lambda item: all or _is_current(item))
 
+    async def _summaries(self, is_wanted: Callable[[Item], bool]) -> builtins.list[PermitSummary]:
         def read() -> tuple[builtins.list[PermitSummary], str | None]:
             with self._view() as view:
-                items = [item for item in view.items() if all or _is_current(item)]
+                items = [item for item in view.items() if is_wanted(item)]
                 reach = view.reach
                 summaries = [summary_of(reach, item) for item in items]
                 for summary, item in zip(summaries, items, strict=True):

@@ -50,6 +50,8 @@ log = structlog.get_logger()
 
 FRESH_S = 1.0
 """The cache lifetime of a page, and the polling interval for live updates."""
+CHARACTERS_PER_POLL = 50_000
+"""A longer page is polled less often. Rendering hundreds of permits each second would keep the daemon busy."""
 STREAM_S = 600.0
 """Streams end after this long, so that the browser reconnects and its session is checked again."""
 KEEPALIVE_S = 8.0
@@ -193,13 +195,14 @@ class Pages:
         until, sent, sent_at = time.monotonic() + STREAM_S, None, 0.0
         while time.monotonic() < until:
             content = await self._content(view, request)
+            pause_s = live_pause_s(content.main)
             if content.main != sent:
                 sent, sent_at = content.main, time.monotonic()
                 yield "".join(f"data: {line}\n" for line in content.main.splitlines()) + "\n"
-            elif time.monotonic() - sent_at > KEEPALIVE_S:
+            elif time.monotonic() + pause_s - sent_at > KEEPALIVE_S:
                 sent_at = time.monotonic()
                 yield ":\n"
-            await asyncio.sleep(FRESH_S)
+            await asyncio.sleep(pause_s)
 
     async def _content(self, view: View, request: Request) -> _Content:
         """The page's main content, from the cache if it is fresh."""
@@ -252,6 +255,11 @@ class Pages:
     def _internal_error(self, request: Request, error: Exception) -> Response:
         log.error("dashboard page failed to render", path=request.scope["path"], exc_info=error)
         return self.notice(request, 500, "Internal error. See the daemon's log for details.")
+
+
+def live_pause_s(main: str) -> float:
+    """How long a live page with this content waits before it is read again."""
+    return min(FRESH_S * max(1, len(main) / CHARACTERS_PER_POLL), KEEPALIVE_S)
 
 
 def _page_url(request: Request) -> str:

@@ -35,9 +35,10 @@ async def permits(member: Member, request: Request) -> PageData:
         require_role(request, "permits.show")
         details = await member.permits.show(id_)
     async with Member(request.app.state.folder, say=notices.append) as reader:
-        listed = await reader.permits.list(all=shows_all or details is not None)
-    if details is not None:
-        listed = [permit for permit in listed if permit["id"] == details["id"]]
+        if details is None:
+            listed = await reader.permits.list(all=shows_all)
+        else:
+            listed = await reader.permits._summaries(lambda item: item.permit.name.id == details["id"])
     is_admin = may(request, "requests.grant")
     facts = {
         "confirmable": [kind.name.lower() for kind, rules in KINDS.items() if is_admin or not rules.needs_admin],

@@ -1,15 +1,19 @@
 """A member's recurring work doesn't grow with its history. The tests count work instead of timing it."""
 
 from contextlib import contextmanager
-from unittest.mock import patch
+from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 import pytest
 
+from node.api import permits
 from node.app.consent.entries import imported_scopes
 from node.app.consent.entries.shown import Shown
 from node.app.daemon import exclusion_watch
 from node.app.daemon.consent.scoping import Scoping
 from node.engine.transfer.retirements import RetirementWatch
+from node.web import permits as permits_page
+from node.web.pages import live_pause_s
 from tests.tools.aged_member import new_history
 from tests.tools.inline_workers import inline_training
 
@@ -75,3 +79,19 @@ async def test_asking_for_retirements_reads_none_of_the_own_records(history):
         await RetirementWatch(node.store.state, node.fetcher, lambda: vault).ask(everything=True)
 
     assert look.call_count == 0
+
+
+async def test_the_page_of_one_permit_describes_no_other(history):
+    (grant, *_) = await history.client.permits.list()
+    app = SimpleNamespace(state=SimpleNamespace(folder=history.cluster["m1"].folder.root))
+    request = SimpleNamespace(app=app, query_params={"id": grant["id"]})
+
+    with patch.multiple(permits_page, require_role=Mock(), may=Mock()), calls_of(permits, "summary_of") as summaries:
+        page = await permits_page.permits(history.client, request)
+
+    assert (page.facts["permits"], len(summaries)) == ([grant], 1)
+
+
+@pytest.mark.parametrize(("characters", "pause_s"), [(0, 1), (50_000, 1), (200_000, 4), (2_000_000, 8)])
+def test_a_long_live_page_is_read_less_often(characters, pause_s):
+    assert live_pause_s("x" * characters) == pause_s
