@@ -9,6 +9,7 @@ from pathlib import Path
 from node.app.practice.plan import read_scenario
 from node.base.sandbox.sandbox import why_not
 from tests.bench import compute, consortium, fedavg, large_model, narrow_accuracy, table_commands
+from tests.bench.aged import AGED_METRICS, JOBS, measure_aged
 from tests.bench.averaging import (
     AVERAGING_METRICS,
     SCALING_MEMBERS,
@@ -228,6 +229,7 @@ PARTS: Mapping[str, Benchmark] = {
     "consensus-traffic": Benchmark(("messages_over_ideal", "bytes_over_ideal"), lambda place: measure_traffic()),
     "consensus-state": Benchmark(("block_cost_1m_over_1k",), lambda place: measure_state(place.root)),
     **{f"priority-{priority}": _priority(priority) for priority in PRIORITIES},
+    "aged": Benchmark(tuple(AGED_METRICS), lambda place: measure_aged(place.count), JOBS),
     "memory-rounds": _growth("rounds"),
     "memory-tasks": _growth("tasks"),
     "memory-transfers": _growth("transfers"),

@@ -3,16 +3,13 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from pathlib import Path
 
 from node.api import Member
 from node.app.authoring.files.jobfile import read_proposal
-from node.app.folder.vaults import registration
 from node.base.codec import encode
 from node.base.types import PROTOCOL_VERSION, Digest
-from node.edge.vault import open_source
-from node.ledger.contracts import sharing, training
+from node.ledger.contracts import training
 from node.testing.cluster import Cluster
 from tests.tools.consortium import WAIT_S, until
 from tests.tools.consortium_rows import TABLE_FILE, site_table
@@ -67,25 +64,6 @@ class History:
 
         ids = await asyncio.gather(*(submit(*self._proposal.call(PROTOCOL_VERSION)) for _ in range(count)))
         await asyncio.gather(*(submit("withdraw", encode(training.Withdraw(id_))) for id_ in ids))
-
-    async def add_grants(self, count: int) -> None:
-        """Like this many `add_grant`, but in a few blocks and without a client's checks."""
-        member = self.cluster["m1"]
-        vault = member.up._vault()
-        now_ms = self.cluster.clock.now().wall_ms
-
-        async def submit(method: str, call: object) -> Digest:
-            receipt = (await member.submit(sharing.NAME, method, encode(call), WAIT_S)).receipt
-            assert receipt.accepted, receipt.reason
-            return receipt.transaction
-
-        async def add(name: str, table: Path) -> None:
-            version = vault.add(open_source(table), name, label="Patients", purpose="research", now_ms=now_ms)
-            registered = await submit("register", registration(version))
-            vault.records.keep(replace(version, transaction=registered, extras=()))
-            await submit("authorize", sharing.Authorize(version.data, "m2"))
-
-        await asyncio.gather(*(add(*self._next_table()) for _ in range(count)))
 
     async def add_grant(self) -> None:
         """Add a data set, and let m2 fetch it."""

@@ -117,6 +117,7 @@ def test_the_parts_give_the_figures_that_were_promised():
             f"priority-{name}": (f"{name}_cpu_share", f"{name}_p99_dedicated", f"{name}_p99_shared")
             for name in ("normal", "low", "idle")
         },
+        "aged": ("aged_single_over_young", "aged_lists_over_young"),
         "memory-rounds": ("memory_growth_rounds",),
         "memory-tasks": ("memory_growth_tasks",),
         "memory-transfers": ("memory_growth_transfers",),
