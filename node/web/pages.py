@@ -27,7 +27,7 @@ from node.api.data_results import permit_state, retired_text
 from node.api.oversight.audit_wording import display_text, grant_limits
 from node.api.oversight.permit_titles import described_label, described_title
 from node.api.study.text import PRIVATE_LIMITS, RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, WITHOUT_PRIVATE
-from node.app.jobs.progress import format_loss, rounds_of
+from node.app.jobs.progress import format_loss, result_round, rounds_of
 from node.app.jobs.waits import is_stuck, shown_state, waits
 from node.app.text.disclosures import EXACT_RISKS
 from node.app.text.keep_until import day_before
@@ -134,6 +134,7 @@ class Pages:
             term_label=described_label,
             metric=format_metric,
             loss=format_loss,
+            result_round=result_round,
             rounds=rounds_of,
             shown_state=shown_state,
             waits=waits,

@@ -18,6 +18,12 @@ def rounds_of(job: Mapping[str, Any]) -> tuple[int | None, int]:
     return 0 if boosting["rounds"] is None and not has_begun else boosting["rounds"], boosting["rounds_max"]
 
 
+def result_round(job: Mapping[str, Any]) -> int | None:
+    """The round of a job's result. For trees, the last boosting round that it keeps, which only participants know."""
+    number: int | None = job["boosting"]["best_round"] if job["boosting"] and job["model"] else job["model_round"]
+    return number
+
+
 def round_count(job: Mapping[str, Any], separator: str = "/") -> str:
     """Such as `37/400`, or `up to 400` if this member doesn't know the round."""
     number, limit = rounds_of(job)
