@@ -16,6 +16,7 @@ import numpy as np
 
 from node.base.buffers.views import Buffer
 from node.base.findings.acceptance import without_stops
+from node.base.messages import Message
 from node.base.ml.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
 from node.base.ml.ports import LearnerError
 from node.base.ml.selection import Selection
@@ -99,7 +100,7 @@ def report_on(
         try:
             calibration, coverage = calibrate_and_test(model, rows, scored, interval)
         except TooFewErrors:
-            notes.append(f"there are too few rows to test {100 * interval:g}% intervals")
+            notes.append(Message.of("there are too few rows to test {level:g}% intervals", level=100 * interval))
     traces = traces_of(model, rows, scored, calibration, notes.append) if with_traces else ()
     return replace(report, notes=tuple(notes[:NOTES_MAX]), naive=naive, traces=traces, coverage=coverage)
 
@@ -238,10 +239,13 @@ def compare(first: Scores, second: Scores) -> tuple[Estimate | None, Verdict]:
 
 def _notes_on_metrics(recipe: Recipe, *, is_test_file: bool) -> Iterator[str]:
     if recipe.weight is not None and not recipe.uses_load_data:
-        also = ", so rows with weight 0 count too" if is_test_file else ""
-        yield f"the metrics ignore the sample weights in column {recipe.weight}{also}"
+        also = Message.of(", so rows with weight 0 count too") if is_test_file else ""
+        yield Message.of(
+            "the metrics ignore the sample weights in column {column}{also}", column=recipe.weight, also=also
+        )
     if len(recipe.classes) == 2:
-        yield f"average precision treats {recipe.classes[1]} as positive; the first class is {recipe.classes[0]}"
+        template = "average precision treats {second} as positive; the first class is {first}"
+        yield Message.of(template, first=recipe.classes[0], second=recipe.classes[1])
 
 
 def _notes_on_history(recipe: Recipe, rows: Rows, data: Path, scored: Indices) -> Iterator[str]:
@@ -249,7 +253,7 @@ def _notes_on_history(recipe: Recipe, rows: Rows, data: Path, scored: Indices) -
         # Unlabelled rows are history too.
         scored = np.flatnonzero(rows.kept)[scored]
         rows = read_rows(recipe, data, labelled=False, read_as=rows.read_as)
-    return history_notes(recipe, rows, scored, "to score only later rows, use --since", shows_ids=False)
+    return history_notes(recipe, rows, scored, Message.of("to score only later rows, use {--since}"), shows_ids=False)
 
 
 def groups_in_file(recipe: Recipe, rows: Rows, data: Path, note: Callable[[str], None]) -> Hashes:
@@ -259,7 +263,8 @@ def groups_in_file(recipe: Recipe, rows: Rows, data: Path, note: Callable[[str],
         with suppress(LearnerError):
             return Splitter(recipe, rows, data).hashes
     if isinstance(rule, ByGroup):
-        note(f"could not group the rows by {rule.column}: standard errors assume independent rows")
+        template = "could not group the rows by {column}: standard errors assume independent rows"
+        note(Message.of(template, column=rule.column))
     return np.random.default_rng(0).permutation(rows.count).astype(np.uint64)
 
 
