@@ -1,7 +1,8 @@
-"""Parsers and checks for names, ids, timestamps, operations and reasons. All raise `InvalidArgument`."""
+"""Parsers and checks for names, ids, timestamps, operations and reasons. They raise `InvalidArgument`."""
 
 import datetime
 from collections.abc import Iterator
+from pathlib import Path
 
 from node.api.errors import InvalidArgument
 from node.app.authoring.files.checks.values import text_problems
@@ -97,3 +98,8 @@ def parse_operation(text: str) -> Operation:
         raise InvalidArgument(
             Message.of("{text!r} is not an operation; choose one of: {known}", text=text, known=known)
         ) from error
+
+
+def is_model_file(model: Path | str) -> bool:
+    """Whether `model` is a path, and not the name of a job's model."""
+    return isinstance(model, Path) or model.endswith(".safetensors")

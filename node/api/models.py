@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.accepting import takes_accept
+from node.api.arguments import is_model_file as is_model_file
 from node.api.datasets.local_data import find_data, find_model_input, is_data_set
 from node.api.datasets.memory_tables import table_in_memory
 from node.api.errors import InvalidArgument
@@ -19,7 +20,6 @@ from node.api.shapes import Job, ModelVersion
 from node.api.training import model_exports as exports
 from node.api.training.approved_rows import approved_rows
 from node.api.training.export_data import ModelExport
-from node.api.training.model_arguments import is_model_file as is_model_file
 from node.api.training.model_arguments import reading_hints as reading_hints
 from node.api.training.model_code import require_allowed, require_runnable
 from node.api.training.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX

@@ -8,16 +8,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.api.compute.machines import require_sandbox_for_others
-from node.api.compute.stores import task_store_of
+from node.api.arguments import is_model_file
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.training.files import program_of
-from node.api.training.model_arguments import is_model_file
-from node.api.training.model_files import read_model_file
 from node.app.authoring.files.job_toml import read_toml
 from node.app.authoring.files.program_table import source_fields
-from node.app.consent.lifecycle.seen_terms import has_shown_several_programs
+from node.app.consent.lifecycle.terms_file import has_shown_several_programs
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import data_folders
 from node.app.folder.settings import Folder
@@ -31,10 +28,8 @@ from node.base.types import Digest
 from node.edge.rpc import topics
 from node.edge.rpc.actor import caller
 from node.edge.rpc.compute_shapes import LedgerTask
-from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.job import JobSpec
-from node.learning.spec.modelfile import open_model
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import WITHOUT_LABEL
 
@@ -117,6 +112,10 @@ class Programs:
 
     async def _of_task(self, id_: str) -> Program:
         """Return a task's program, which the daemon has fetched from the member that submitted the task."""
+        # Imported lazily: they load the task engine.
+        from node.api.compute.stores import task_store_of
+        from node.engine.tasks.documents import read_inputs
+
         (task,) = await self._session.client.query(topics.TASKS, task=id_)
         if source := TASK_PROGRAMS.source_for(task["program"]):
             return Program(kind="program", source=source)
@@ -222,6 +221,9 @@ class Programs:
         Raises:
             InvalidArgument: The task has another program, or this machine has no sandbox.
         """
+        # Imported lazily: loads the contract of resources.
+        from node.api.compute.machines import require_sandbox_for_others
+
         id_ = (await self._session.find("task", task)).hex()
         (record,) = await self._session.client.query(topics.TASKS, task=id_)
         program = await self.get(id_)
@@ -320,6 +322,10 @@ def _program(source: str) -> Program:
 
 
 def _program_in_model(file: Path) -> Program:
+    # Imported lazily: they load NumPy.
+    from node.api.training.model_files import read_model_file
+    from node.learning.spec.modelfile import open_model
+
     program = JobSpec.within(open_model(read_model_file(file))[0]).program
     if program is None or not program.source:
         raise InvalidArgument(f"the model {file} has no custom program")

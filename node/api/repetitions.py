@@ -20,7 +20,7 @@ from node.app.text.member_lists import some_of
 from node.app.text.query_text import query_text
 from node.base.messages import Message
 
-_QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
+_QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query, config={"defer_build": True})
 _MAY_HAVE_RESULT: Final = ("waiting", "running", "done")
 _FIT_ID: Final = re.compile(r"""(\b(?:fitted|predict)\s*\([^()]*?["'])([0-9a-f]{8,64})""")
 

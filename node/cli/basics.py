@@ -5,7 +5,7 @@ import io
 import json
 import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
@@ -100,6 +100,12 @@ def print_note(message: str) -> None:
         return
     note = sanitize(suggested.get()(as_note(message)), keep_newlines=False)
     after_result(lambda: typer.echo(note, err=True))
+
+
+def print_notes(notes: Iterable[str]) -> None:
+    """Print notes on how a file was read to standard error."""
+    for note in notes:
+        print_note(note)
 
 
 def write_out(path: Path, text: str, *, private: bool = False) -> None:

@@ -30,7 +30,9 @@ Type = Literal["boolean", "integer", "number", "text", "date", "time"]
 class StrictModel(BaseModel):
     """Base model for the file's sections: types are strict and unknown fields are rejected."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid", strict=True, allow_inf_nan=False, populate_by_name=True)
+    model_config = ConfigDict(
+        frozen=True, extra="forbid", strict=True, allow_inf_nan=False, populate_by_name=True, defer_build=True
+    )
 
 
 class Unit(StrictModel):

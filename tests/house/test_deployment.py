@@ -11,8 +11,8 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
-from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.folder.settings import read_settings
+from node.base.limits import OPEN_BYTES_MAX
 from node.cli.main import lepton
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"

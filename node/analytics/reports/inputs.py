@@ -17,7 +17,7 @@ PAGE_FORMATS: Final = range(1, LATEST_FORMAT + 1)
 
 _EARLY_PLAN_FIELDS: Final = frozenset(("k", "per_site_rules", "columns", "cohorts"))
 _EARLY_COLUMN_FIELDS: Final = frozenset(("kind", "levels", "resolution", "cuts", "time_grid", "exposure", "missing"))
-_QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
+_QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query, config={"defer_build": True})
 
 Result: TypeAlias = dict[str, Any]
 

@@ -19,7 +19,7 @@ from node.base.messages import Message
 PIECES_SINCE: Final = 8
 """The first protocol version in which a guarded study can derive `exp()`, piecewise numbers and combined factors."""
 
-_COLUMN: Final[TypeAdapter[Column]] = TypeAdapter(Column)
+_COLUMN: Final[TypeAdapter[Column]] = TypeAdapter(Column, config={"defer_build": True})
 _NUMERIC_KEYS: Final = NumericColumn.model_fields.keys() - CategoricalColumn.model_fields.keys()
 
 

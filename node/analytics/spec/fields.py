@@ -49,4 +49,4 @@ def distinct(names: tuple[str, ...]) -> tuple[str, ...]:
 class Strict(BaseModel):
     """An immutable record that rejects unknown keys."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
+    model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False, defer_build=True)

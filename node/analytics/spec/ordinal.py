@@ -2,7 +2,9 @@
 
 from typing import Final, Literal
 
-from node.analytics.spec.regression import Glm, Regression, Variable, term_label
+# The inherited field `ipw` names this class, and pydantic looks it up here.
+from node.analytics.spec.regression import Glm as Glm
+from node.analytics.spec.regression import Regression, Variable, term_label
 
 THRESHOLDS: Final = "(Thresholds)"
 """The term to which the thresholds belong in a result."""
@@ -59,7 +61,3 @@ class Ordinal(Regression):
     def formula(self) -> str:
         right = " + ".join([*map(term_label, self.terms), *self._cluster_terms]) or "1"
         return self._unquoted(f"{self.response.label} ~ {right}")
-
-
-# The inherited field `ipw` names a class that this module would otherwise not know.
-Ordinal.model_rebuild(_types_namespace={"Glm": Glm})

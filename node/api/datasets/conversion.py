@@ -16,11 +16,11 @@ from node.api.session import Session, run_in_thread
 from node.api.tables import open_stored
 from node.app.authoring.files.checks.data import description_problems
 from node.app.authoring.files.checks.values import name_problems
-from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.consent.datasets.deriving import ancestors_of, as_parquet
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.base.codec import decode, encode
+from node.base.limits import OPEN_BYTES_MAX
 from node.base.ports import Sealer
 from node.core.permits.lineage import Step
 from node.tables import TableSource, parse_read_as, read_conversions

@@ -14,13 +14,13 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.authoring.files.checks.data import description_problems
 from node.app.authoring.files.checks.values import name_problems
-from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.consent.datasets.deriving import ancestors_of, as_parquet
 from node.app.consent.datasets.stored_tables import stored_source
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.base.codec import encode
 from node.base.findings.acceptance import require_accepted
+from node.base.limits import OPEN_BYTES_MAX
 from node.base.messages import Message
 from node.base.read_hints import HEADER
 from node.base.table_formats import TABLE_KINDS

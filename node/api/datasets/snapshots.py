@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
-from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.folder.databases import read_database
 from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
+from node.base.limits import OPEN_BYTES_MAX
 from node.base.messages import Message
 from node.edge.databases import Cancellation
 from node.edge.storage import make_private_folder

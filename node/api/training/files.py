@@ -8,7 +8,6 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.folder.program_files import extra_files_of, shared_store, stored_source
 from node.app.folder.settings import Folder
-from node.app.tasks.allowlist import Programs
 from node.app.text.units import counted
 from node.base.messages import Message
 from node.base.sandbox.bundle import files_in
@@ -25,6 +24,9 @@ async def program_of(session: Session, job: Digest) -> Program | None:
     program = JobSpec.from_json((await session.client.job(job))["recipe"]).program
     if program is None:
         return None
+    # Imported lazily: it loads the permits, which a job without a program doesn't need.
+    from node.app.tasks.allowlist import Programs
+
     folder = Folder(session.folder)
     source = program.source or Programs(folder).source_of(program.digest) or stored_source(folder, job, program.digest)
     if source is None:
@@ -43,6 +45,8 @@ async def fetch_shared_files(session: Session, job: Digest) -> None:
     program = spec.program
     if program is None or not program.shared or details["state"] != "proposed":
         return
+    from node.app.tasks.allowlist import Programs
+
     Programs(folder).require_allowed(spec.encoded, job.hex()[:16])
     files = extra_files_of(folder, session.settings).for_job(job)
     missing = await run_in_thread(

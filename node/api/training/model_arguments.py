@@ -1,8 +1,9 @@
-"""Interprets the arguments that name a model and say how to read its input."""
+"""Interprets the arguments that say how to read a model's input."""
 
 from collections.abc import Sequence
 from pathlib import Path
 
+from node.api.arguments import is_model_file
 from node.api.datasets.local_data import with_encoding
 from node.api.session import Session, run_in_thread
 from node.base.buffers.views import Buffer
@@ -30,8 +31,3 @@ async def reading_hints(
     return await run_in_thread(
         lambda: with_approved_codes(session.folder, job, recipe, hints, session.say, labelled=labelled)
     )
-
-
-def is_model_file(model: Path | str) -> bool:
-    """Whether `model` is a path, and not the name of a job's model."""
-    return isinstance(model, Path) or model.endswith(".safetensors")

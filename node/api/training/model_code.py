@@ -7,9 +7,9 @@ sandbox, on a data file that the user names. Outside a member's folder, there is
 import shlex
 from pathlib import Path
 
+from node.api.arguments import is_model_file
 from node.api.datasets.local_data import is_data_set
 from node.api.session import Session
-from node.api.training.model_arguments import is_model_file
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.buffers.views import Buffer

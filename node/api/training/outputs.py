@@ -11,11 +11,11 @@ from node.api.shapes import OutputFile, Outputs
 from node.app.folder.program_files import job_outputs
 from node.app.folder.settings import Folder
 from node.app.text.units import counted
+from node.base.limits import SHORT_ID_DIGITS
 from node.base.sandbox.output import printable
 from node.base.sandbox.output_folder import Entry, OutputFolder
 from node.base.sandbox.quota import ENTRIES_MAX
 from node.edge.rpc import DaemonUnreachable
-from node.engine.training.short_ids import SHORT_ID_DIGITS
 
 
 async def list_outputs(session: Session, job: str) -> Outputs:

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+from node.api.arguments import is_model_file
 from node.api.session import Session
-from node.api.training.model_arguments import is_model_file
 from node.api.training.model_notes import checked_notes
 from node.api.training.predictions import Predictions
 from node.app.tasks.allowlist import local_learner

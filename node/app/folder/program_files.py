@@ -10,13 +10,13 @@ from pathlib import Path
 from node.app.folder.databases import source_files
 from node.app.folder.settings import Folder, Settings
 from node.base.documents import read_object
+from node.base.limits import SHORT_ID_DIGITS
 from node.base.sandbox.bundle import SOURCE_BYTES_MAX
 from node.base.sandbox.extra_files import ExtraFiles
 from node.base.sandbox.output import Logs
 from node.base.sandbox.output_folder import OutputFolder
 from node.base.types import Digest
 from node.edge.storage import make_private_folder
-from node.engine.training.short_ids import SHORT_ID_DIGITS
 
 
 def shared_store(folder: Folder) -> Path:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from node.app.consent.entries.programs import program_permit
 from node.app.consent.lifecycle.environments import (
@@ -21,7 +21,7 @@ from node.app.folder.program_files import extra_files_of, hidden_paths, job_logs
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
 from node.base.errors import ExplainedError
-from node.base.limits import QUOTA_MB
+from node.base.limits import QUOTA_MB, SHORT_ID_DIGITS
 from node.base.machine import usable_cores
 from node.base.messages import Message
 from node.base.sandbox.bundle import files_in
@@ -30,15 +30,16 @@ from node.base.sandbox.extra_files import ExtraFiles
 from node.base.sandbox.output_folder import OutputFolder
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Name, Stop
-from node.edge.compute.dask.engine import DaskEngine
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
-from node.engine.training.short_ids import SHORT_ID_DIGITS
 from node.learning.program.catalog import is_builtin
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
-from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.outputs import OutputSettings
-from node.learning.worker.remote import HostSettings, RemoteWorker
+
+if TYPE_CHECKING:
+    # Imported lazily: most commands only read the allowlist.
+    from node.edge.compute.dask.engine import DaskEngine
+    from node.learning.worker.learner import ProcessLearner
 
 DISCARD_NOTE = (
     "note: Discarded the files that the program wrote, such as {}. "
@@ -171,6 +172,8 @@ def learner_of(
 
     `split_key` is the key of the hash that assigns rows to the holdout set. `cluster` is the member's Dask cluster.
     """
+    from node.learning.worker.remote import HostSettings, RemoteWorker
+
     programs, logs, learning = Programs(folder), job_logs(folder), settings.learning
     remote = None
     if learning.engine == "dask":
@@ -213,6 +216,8 @@ def _lasting_outputs(folder: Folder, limit_mb: int, job: Digest) -> OutputSettin
 
 
 def _learner(folder: Folder, settings: Settings, files: ExtraFiles, **options: Any) -> ProcessLearner:
+    from node.learning.worker.learner import ProcessLearner
+
     learning = settings.learning
     return ProcessLearner(
         settings.org_id,
@@ -244,6 +249,7 @@ def local_learner(
     as in `command_environment`. `site_arguments` defaults to those with which the member last approved the program.
     Raises `SettingsError`.
     """
+    from node.learning.worker.learner import ProcessLearner
 
     def site_arguments_of(_job: Digest, program: Program) -> Sequence[str]:
         return approved_site_arguments(Folder(root), program) if site_arguments is None else site_arguments

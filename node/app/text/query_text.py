@@ -19,7 +19,7 @@ from node.analytics.spec.validation import Validate
 from node.base.messages import Message
 from node.base.ml.accounting import MILLIONTHS
 
-_QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
+_QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query, config={"defer_build": True})
 _IN_FORMULA: Final = (
     *("response", "start", "time", "event", "event_level"),
     *("intercept", "terms", "exposure", "strata", "cluster", "random", "within_sites", "removed"),

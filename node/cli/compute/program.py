@@ -27,15 +27,14 @@ from node.cli.basics import (
     console,
     print_json,
     print_note,
+    print_notes,
     print_table,
     sanitize,
     suggest,
     write_out,
 )
 from node.cli.common import call_member
-from node.cli.datasets.table import print_notes
 from node.cli.jobs.changes import print_code_changes, visible_changes
-from node.cli.jobs.check import print_trial, trial_as_json, trial_progress
 from node.cli.jobs.protections import suggest_job_data
 from node.learning.program.catalog import builtin_programs, is_builtin
 from node.learning.spec.models import Program
@@ -91,6 +90,9 @@ def check(
 
     Example: lepton program check mine.py --data rows.csv --label disease
     """
+    # Imported lazily: the other commands need no dry run.
+    from node.cli.jobs.check import print_trial, trial_as_json, trial_progress
+
     names = classes.split(",") if classes else []
     with trial_progress(quiet=json) as show:
         content, trial = call_member(

@@ -1,6 +1,6 @@
 """`lepton data check` and `convert`: validate and convert tables locally."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -21,7 +21,6 @@ from node.cli.basics import (
     Yes,
     console,
     print_json,
-    print_note,
     print_table,
     print_text,
 )
@@ -197,12 +196,6 @@ def _print_violations(title: str, violations: "Sequence[Misfit]") -> None:
         ["row", "column", "value", "reason"],
         [(violation.row, violation.column, violation.value, violation.words) for violation in violations],
     )
-
-
-def print_notes(notes: Iterable[str]) -> None:
-    """Print notes on how a file was read to standard error."""
-    for note in notes:
-        print_note(note)
 
 
 def _cell(value: Any) -> str:

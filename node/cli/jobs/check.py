@@ -19,9 +19,8 @@ from node.app.text.units import counted
 from node.base.limits import GROUP_IDS
 from node.base.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.base.ml.selection import resolution_notes
-from node.cli.basics import Accept, Json, console, print_json, print_table, print_text
+from node.cli.basics import Accept, Json, console, print_json, print_notes, print_table, print_text
 from node.cli.common import call_member
-from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
 from node.cli.jobs.naive import print_naive
 from node.cli.jobs.verdict import verdict_lines, why_unapprovable

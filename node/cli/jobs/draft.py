@@ -13,9 +13,8 @@ from node.app.authoring.drafts.program import require_replaceable
 from node.app.text.member_lists import some_of
 from node.app.text.units import counted
 from node.base.findings.acceptance import accepting
-from node.cli.basics import Accept, CommandError, MemberFolder, console, print_table, print_text, write_out
+from node.cli.basics import Accept, CommandError, MemberFolder, console, print_notes, print_table, print_text, write_out
 from node.cli.common import call_member
-from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import (
     AcceptHeader,
     EnvironmentOption,

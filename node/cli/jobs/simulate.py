@@ -16,8 +16,7 @@ from node.app.folder.settings_file import fallback_encoding
 from node.base.errors import ExplainedError
 from node.base.messages import is_warning
 from node.base.read_hints import code_hints, with_fallback
-from node.cli.basics import Accept, Json, console, error_code, print_json, print_text, suggest
-from node.cli.datasets.table import print_notes
+from node.cli.basics import Accept, Json, console, error_code, print_json, print_notes, print_text, suggest
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.jobs.steps import propose_step
 from node.cli.local.spawn_options import SEED_MAX

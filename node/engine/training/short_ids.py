@@ -6,13 +6,12 @@ such a twin, and only a job that it has approved, or a query that it has asked, 
 
 from collections.abc import Iterator
 
+from node.base.limits import SHORT_ID_DIGITS
 from node.base.types import Digest, OrgId
 from node.engine.training.access import asker_of
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView
 from node.ledger.state import Readable
-
-SHORT_ID_DIGITS = 16
 
 
 def twin_of(state: Readable, job: Digest) -> str | None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
-from pydantic import TypeAdapter
+from pydantic import ConfigDict, TypeAdapter, with_config
 
 from node.base.messages import Message
 from node.base.ml.metrics import Evaluation
@@ -33,6 +33,7 @@ from node.learning.spec.trained_statistics import TrainedStatistics
 from node.tables.cache import caching_reads
 
 
+@with_config(ConfigDict(defer_build=True))
 @dataclass(frozen=True, slots=True)
 class Trial:
     """The result of a dry run."""

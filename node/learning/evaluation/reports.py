@@ -19,7 +19,7 @@ TRACES_MAX: Final = 8
 TRACE_POINTS_MAX: Final = 400
 GROUP_CHARACTERS_MAX: Final = 100
 
-_FINITE: Final = ConfigDict(allow_inf_nan=False, extra="forbid")
+_FINITE: Final = ConfigDict(allow_inf_nan=False, extra="forbid", defer_build=True)
 _Name = Annotated[str, StringConstraints(pattern=METRIC_NAME)]
 _Count = Annotated[int, Field(ge=0, le=2**53)]
 _Proportion = Annotated[float, Field(ge=0, le=1)]

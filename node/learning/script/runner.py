@@ -12,20 +12,24 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from node.base.sandbox.crashes import crash_in
-from node.base.sandbox.dataset_cache import temporary_dataset_cache
-from node.base.sandbox.serving import connect, exceeded_limit_mib
-from node.base.sandbox.start_method import fork_by_default
-from node.learning.adapter.results import NETWORK_EVENTS, describe_failure, from_own_code, is_offline_error
-from node.learning.program.errors import ProgramError
-from node.learning.program.seeding import seed_everything
-from node.learning.script import round_limit
-from node.learning.script.environment import DATA_VARIABLE, ScriptError
-from node.learning.script.layout import SCRIPT_FOLDER
-from node.learning.script.plan import prepare_process
-from node.learning.script.process_group import meet_without_port
-from node.learning.script.session import Channel, channels, read_files
-from node.learning.script.torchrun import is_missing_variable
+from node.base.collector import permanent_imports
+
+# Otherwise collections would search all of PyTorch, during its import and until the script exits.
+with permanent_imports():
+    from node.base.sandbox.crashes import crash_in
+    from node.base.sandbox.dataset_cache import temporary_dataset_cache
+    from node.base.sandbox.serving import connect, exceeded_limit_mib
+    from node.base.sandbox.start_method import fork_by_default
+    from node.learning.adapter.results import NETWORK_EVENTS, describe_failure, from_own_code, is_offline_error
+    from node.learning.program.errors import ProgramError
+    from node.learning.program.seeding import seed_everything
+    from node.learning.script import round_limit
+    from node.learning.script.environment import DATA_VARIABLE, ScriptError
+    from node.learning.script.layout import SCRIPT_FOLDER
+    from node.learning.script.plan import prepare_process
+    from node.learning.script.process_group import meet_without_port
+    from node.learning.script.session import Channel, channels, read_files
+    from node.learning.script.torchrun import is_missing_variable
 
 READ_FILES_MAX: Final = 100_000
 
@@ -116,6 +120,4 @@ def _advice(error: Exception) -> str:
 
 
 if __name__ == "__main__":
-    # Otherwise every full collection, including those at exit, would search all of PyTorch.
-    gc.freeze()
     main()

@@ -40,7 +40,7 @@ Number = Annotated[float, Field(ge=-VALUE_MAX, le=VALUE_MAX, allow_inf_nan=False
 class StrictModel(BaseModel):
     """Base class for immutable, strictly typed models that reject unknown fields."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid", strict=True, allow_inf_nan=False)
+    model_config = ConfigDict(frozen=True, extra="forbid", strict=True, allow_inf_nan=False, defer_build=True)
     added: ClassVar[tuple[str, ...]] = ()
     """Fields that are omitted when they have their default value.
 

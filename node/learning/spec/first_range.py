@@ -3,9 +3,9 @@
 import math
 from typing import Final
 
+from node.base.limits import EXPONENT_MAX
 from node.learning.spec.columns import Numeric
 from node.learning.spec.recipe import Recipe
-from node.ledger.contracts.training.types import EXPONENT_MAX
 
 USUAL_EXPONENT: Final = 2
 """The ledger's default, which gives a range of ±4."""

@@ -10,12 +10,11 @@ one row, or in their missing-value markers, would reveal that row.
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 from pydantic import Field, ValidationError
 
 from node.base.errors import describe_errors
-from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.types import OrgId
@@ -25,7 +24,8 @@ from node.learning.spec.open_categories import check_additions, union
 from node.learning.spec.privacy import public_scale
 from node.learning.spec.recipe import Recipe, canonical_json
 
-with optional_imports("numpy"):
+if TYPE_CHECKING:
+    # Imported lazily: commands need only the rules, and no NumPy.
     import numpy as np
     from numpy.typing import ArrayLike, NDArray
 
@@ -88,6 +88,8 @@ _CONSTANT: Final = Moments(mean=0.0, spread=0.0)
 
 def moments(values: ArrayLike) -> Moments:
     """Round the spread to a power of two and the mean to a quarter of the spread. Constant values give zeros."""
+    import numpy as np
+
     values = np.ascontiguousarray(values, np.float64)
     # A memoryview yields Python floats, which `fsum` adds faster than NumPy's.
     mean = math.fsum(values.data) / len(values)
@@ -142,6 +144,8 @@ def merge_blobs(blobs: Sequence[bytes]) -> bytes:
 
 def _count_differing(values: ArrayLike) -> int:
     """Count the values that differ from the median, which is also the mode if few differ."""
+    import numpy as np
+
     values = np.asarray(values, np.float64)
     middle = len(values) // 2
     return int(np.count_nonzero(values != np.partition(values, middle)[middle]))

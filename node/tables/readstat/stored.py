@@ -32,7 +32,9 @@ class _Entry:
     """The column with the stored values."""
 
 
-_HEADER: Final = TypeAdapter(tuple[Literal["sav", "dta", "sas7bdat", "xpt"], list[_Entry]])
+_HEADER: Final = TypeAdapter(
+    tuple[Literal["sav", "dta", "sas7bdat", "xpt"], list[_Entry]], config={"defer_build": True}
+)
 
 
 class StoredVariables:

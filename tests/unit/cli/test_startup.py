@@ -61,6 +61,35 @@ async def test_status_and_lists_import_neither_the_ledger_nor_the_python_client(
     assert modules & NEVER == set()
 
 
+def imported_by(*modules):
+    """The modules that a new interpreter has after it has imported these."""
+    code = f"import sys, {', '.join(modules)}; print(*sys.modules)"
+    return set(subprocess.check_output([sys.executable, "-P", "-c", code], text=True).split())
+
+
+@pytest.mark.real_exec
+@pytest.mark.parametrize(
+    "modules",
+    [
+        ("node.cli.jobs.actions", "node.api.jobs", "node.app.consent.datasets.data_import"),
+        ("node.cli.compute.program", "node.api.jobs"),
+    ],
+    ids=["job approve", "program allow"],
+)
+def test_approving_imports_no_engine_worker_or_statistics(modules):
+    unneeded = {"numpy", "pyarrow", "torch", "node.engine.tasks", "node.engine.training"}
+    unneeded |= {"node.analytics.spec.query", "node.learning.worker.learner"}
+
+    assert imported_by(*modules) & unneeded == set()
+
+
+@pytest.mark.real_exec
+def test_worker_of_a_script_imports_neither_torch_nor_the_training_contract():
+    modules = imported_by("node.learning.worker.process", "node.learning.backends.scripts")
+
+    assert modules & {"torch", "node.ledger.contracts.training"} == set()
+
+
 def test_top_level_help_repeats_the_first_paragraph_of_each_command():
     group = get_command(lepton)
     summaries = {name: summary for commands in _PANELS.values() for name, (_, summary) in commands.items()}

@@ -11,11 +11,12 @@ from node.app.admin.integrity.stores import FROM_BACKUP, STATE_ERRORS, Damage, P
 from node.app.consent.entries.purges import is_purged
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.stored_ledger import stored_ledger
+from node.base.limits import SHORT_ID_DIGITS
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.types import Digest
 from node.engine.training.files import OPTIMIZER_SUFFIX, model_path, stored_rounds, tombstone
-from node.engine.training.short_ids import SHORT_ID_DIGITS, full_ids, owns_files
+from node.engine.training.short_ids import full_ids, owns_files
 from node.learning.spec.modelfile import HEADER_BYTES_MAX, optimizer_digest
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view

@@ -42,6 +42,7 @@ from node.app.folder.commitments import (
 from node.app.folder.selections import SelectedDataSet, Selection, require_unchanged
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
+from node.base.limits import OPEN_BYTES_MAX
 from node.base.machine import memory_file, seal_memory_file
 from node.base.ml.ports import LearnerError
 from node.base.ports import Entropy, StateReader
@@ -59,8 +60,6 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView, why_not_used
 from node.ledger.system import later_ms
 
-OPEN_BYTES_MAX = 2 << 30
-"""The maximum size of a data set that is decrypted to memory for a job."""
 SPLIT_KEY_BYTES = 32
 
 

@@ -17,12 +17,12 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import IMPORT_FOLDER, OUTPUT_AS_DATA, folder_in, is_output, link_folder
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
 from node.base.findings.acceptance import FindingError
+from node.base.limits import OPEN_BYTES_MAX
 from node.base.messages import Message, edited
 from node.base.table_formats import plain_suffix, table_stem
 from node.edge.rpc import DaemonRefused

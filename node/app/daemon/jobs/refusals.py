@@ -4,10 +4,10 @@ import shlex
 from typing import Final
 
 from node.app.text.words import word
+from node.base.limits import SHORT_ID_DIGITS
 from node.base.messages import Message
 from node.base.ml.selection import direction_problem
 from node.base.types import OrgId
-from node.engine.training.short_ids import SHORT_ID_DIGITS
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_unit
 from node.ledger.contracts.training import JobView

@@ -31,6 +31,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
 from node.app.text.keep_until import day_before
 from node.app.text.words import word
+from node.base.limits import SHORT_ID_DIGITS
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
@@ -39,7 +40,6 @@ from node.edge.rpc.purge_shapes import Purge, PurgedPath
 from node.engine.capability import Capability
 from node.engine.tasks import TaskStore
 from node.engine.training.results import Results
-from node.engine.training.short_ids import SHORT_ID_DIGITS
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView

@@ -11,12 +11,13 @@ from node.app.consent.entries.job_permits import validated_id
 from node.app.consent.entries.job_slots import pinned_ids
 from node.app.consent.entries.shown import Shown, id_in
 from node.base.crypto import digest
+from node.base.limits import SHORT_ID_DIGITS
 from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name
 from node.core.permits.slots import FilesSlot, PinSlot
 from node.edge.rpc import OperatorRefusal
-from node.engine.training.short_ids import SHORT_ID_DIGITS, owns_files, twin_of
+from node.engine.training.short_ids import owns_files, twin_of
 from node.engine.training.starts import start_digest
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view

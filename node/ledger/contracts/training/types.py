@@ -3,6 +3,7 @@
 import enum
 from dataclasses import dataclass
 
+from node.base.limits import EXPONENT_MAX as EXPONENT_MAX
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts.training.aggregation import Aggregation
 
@@ -16,7 +17,6 @@ DEADLINE_MS_MIN = 200
 DEADLINE_MS_MAX = 3_600_000
 WEIGHT_CAP_PERMILLE_MAX = 1_000_000
 EXPONENT_MIN = -40
-EXPONENT_MAX = 40
 EXPONENT_STEP_MAX = 3
 """The largest change of the exponent between rounds, so that a Byzantine member cannot ruin precision at once."""
 PEAK_ABOVE_MAX = 6

@@ -5,9 +5,9 @@ import traceback
 import pytest
 
 from node.api.datasets.snapshots import size_warning
-from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.folder.databases import read_database
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, write_settings
+from node.base.limits import OPEN_BYTES_MAX
 from node.edge.storage import write_atomically
 
 URL = "postgresql://me@db.test:5432/omop"
