@@ -1,10 +1,8 @@
 """Reads CSV, TSV and other delimited text files."""
 
 import codecs
-import io
 import re
-from collections.abc import Container, Iterator
-from csv import reader as csv_reader
+from collections.abc import Iterator
 
 import numpy as np
 import pyarrow as pa
@@ -32,7 +30,7 @@ from node.tables.layout import (
 from node.tables.prefetch import prefetch
 from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, Numbers, RawTable
 from node.tables.read_as import ReadAs
-from node.tables.records import OPEN_QUOTE, count_byte, rows_end, split_at_rows
+from node.tables.records import OPEN_QUOTE, count_byte, rows_end, split_at_rows, verbatim_records
 from node.tables.sources import TableSource
 from node.tables.text_format import TextFormat
 
@@ -45,6 +43,7 @@ _SEPARATORS = {
     "|": Message.of("vertical bars"),
     " ": Message.of("spaces"),
 }
+_BLANK_LINES = pa.array([b"\n", b"\r\n", b"\r"], pa.large_binary())
 _TRAILING_CHARACTERS = " \t\r\n\x1a"
 """The last one is the end-of-file character that DOS programs write."""
 
@@ -94,25 +93,24 @@ def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
     )
 
 
-def _copy(source: TableSource, encoding: str, separator: str, layout: Layout, kept: Container[int]) -> Iterator[bytes]:
+def _copy(source: TableSource, encoding: str, separator: str, layout: Layout, kept: Numbers) -> Iterator[bytes]:
     """Empty lines at the end take the place of the other rows."""
-    encode, record, blank = codecs.getincrementalencoder(encoding)().encode, list[str](), ""
-    number = size_bytes = 0
-
-    def lines(text: io.TextIOWrapper) -> Iterator[str]:
-        for line in text:
-            record.append(line)
-            yield line
-
-    with io.TextIOWrapper(source.open(), encoding, newline="") as text:
-        for index, cells in enumerate(csv_reader(lines(text), delimiter=separator)):
-            is_row = index >= layout.first_row_index and (bool(cells) or len(layout.names) == 1)
-            number += is_row
-            if not is_row or number in kept:
-                blank = blank or record[-1][-1]
-                size_bytes += len(content := encode("".join(record)))
-                yield content
-            record.clear()
+    encode = codecs.getincrementalencoder(encoding)().encode
+    blank = ""
+    records_before = rows_before = size_bytes = 0
+    for records in verbatim_records((piece for piece, _ in text_pieces(source, encoding)), separator):
+        blank = blank or records[0].as_py().decode()[-1]
+        is_row = records_before + np.arange(len(records)) >= layout.first_row_index
+        if len(layout.names) > 1:
+            is_row &= ~np.asarray(pc.is_in(records, value_set=_BLANK_LINES))
+        numbers = rows_before + np.cumsum(is_row)
+        candidates = kept[slice(*np.searchsorted(kept, [rows_before, numbers[-1]], "right"))]
+        is_kept = ~is_row | np.isin(numbers, candidates)
+        content = encode(b"".join(records.filter(is_kept).to_pylist()).decode())
+        records_before += len(records)
+        rows_before = numbers[-1]
+        size_bytes += len(content)
+        yield content
     yield encode(blank) * ((source.size_bytes - size_bytes) // len(encode(blank)))
 
 

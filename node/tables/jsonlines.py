@@ -62,7 +62,7 @@ def read_json_lines(source: TableSource) -> RawTable:
                     rows, columns, line_bytes = [], [[] for _ in names], 0
             yield text_batch(names, rows, columns, broken, source.size_bytes)
 
-    return RawTable(names, batches, copy=lambda kept: _copy(source, kept))
+    return RawTable(names, batches, copy=lambda kept: _copy(source, set(kept.tolist())))
 
 
 def _copy(source: TableSource, kept: Container[int]) -> Iterator[bytes]:

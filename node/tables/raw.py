@@ -1,6 +1,6 @@
 """Types for batches of raw rows, before their cells are parsed."""
 
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -88,8 +88,8 @@ class RawTable:
     """The columns that are stored as float32 and have values of 2²⁴ or more, although their cells have another type."""
     applied_codes: frozenset[tuple[str, str]] = frozenset()
     """(column, code) for each declared missing code that the format's reader has found and removed."""
-    copy: Callable[[Container[int]], Iterator[bytes]] | None = None
-    """For a text file, yields its bytes with only the rows that have these numbers, and blanks for the others."""
+    copy: Callable[[Numbers], Iterator[bytes]] | None = None
+    """For a text file, yields its bytes with only the rows that have these ascending numbers, and blanks for the others."""
     metadata: Mapping[bytes, bytes] = field(default_factory=dict)
     """The metadata of a Parquet file's schema."""
     repeated: Mapping[str, Sequence[str]] = field(default_factory=dict)

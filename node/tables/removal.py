@@ -31,7 +31,7 @@ Store = Callable[[str, Iterable[bytes]], TableSource]
 
 
 def copy_rows(source: TableSource, kept: Numbers, read_as: ReadAs, store: Store) -> TableSource:
-    """A table with only the rows that have these numbers. Raises `TableError`.
+    """A table with only the rows that have these ascending numbers. Raises `TableError`.
 
     Text files keep their format, and all others become Parquet. So does a text file that would be read differently,
     as when only a removed row showed that its dates have the day first.
@@ -40,7 +40,7 @@ def copy_rows(source: TableSource, kept: Numbers, read_as: ReadAs, store: Store)
         raise TableError(f"a copy of {source.name} must keep all its forms and events: remove form= and event=")
     raw = open_raw(source, replace(read_as, units=()))
     if raw.copy is not None:
-        copy = store(source.kind, raw.copy(set(kept.tolist())))
+        copy = store(source.kind, raw.copy(kept))
     elif (file := open_variables(source, read_as)) is not None:
         batches = open_raw(
             source, ReadAs(encoding=read_as.encoding, fallback_encoding=read_as.fallback_encoding)

@@ -1,5 +1,6 @@
 """Finding persons by their ids, and copying a table without them."""
 
+import csv
 import datetime
 import io
 import itertools
@@ -10,6 +11,8 @@ import polars as pl
 import pyarrow as pa
 import pyreadstat
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from pyarrow import parquet
 
 from node.analytics.linkage.normalization import normalize
@@ -17,6 +20,7 @@ from node.ledger.contracts.linkages import IdKind
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as
 from node.tables.ids import clean_ids, columns_with, find_persons, read_ids
 from node.tables.readstat.stored import METADATA_KEY
+from node.tables.records import verbatim_records
 from node.tables.removal import copy_rows, has_same_rows, vanishing_values
 
 pytestmark = pytest.mark.tier("ci")
@@ -391,3 +395,15 @@ def test_two_spellings_of_an_id_are_one_vanishing_value():
     source = store("csv", [b"id,v\n1e+05,1\n100000,2\nNA,2\n7,1\n"])
 
     assert vanishing_values(source, np.array([1, 2, 3]), parse_read_as([])) == {"id": 1, "v": 1}
+
+
+@given(st.lists(st.text('""";,a\u00e9\r\n', max_size=12), max_size=6), st.sampled_from(",;"))
+def test_verbatim_records_are_those_of_the_csv_module(pieces, separator):
+    lines = io.StringIO("".join(pieces), newline="").readlines()
+    reader = csv.reader(lines, delimiter=separator)
+    ends = [reader.line_num for _ in reader]
+
+    arrays = verbatim_records((piece.encode() for piece in pieces), separator)
+
+    records = [record.decode() for array in arrays for record in array.to_pylist()]
+    assert records == ["".join(lines[start:end]) for start, end in itertools.pairwise([0, *ends])]
