@@ -3,6 +3,7 @@
 import codecs
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 import numpy as np
 import pyarrow as pa
@@ -12,8 +13,9 @@ from pyarrow import csv
 from node.base.file_limits import HEADER_BYTES_MAX, OversizedError, require_shape
 from node.base.messages import Message
 from node.base.table_formats import plain_suffix
+from node.tables.cache import cached
 from node.tables.compressed import unpacked
-from node.tables.encoding import UTF_8, choose_encoding, text_pieces
+from node.tables.encoding import PIECE_BYTES, UTF_8, choose_encoding, text_pieces
 from node.tables.errors import TableError, reporting_limits
 from node.tables.formulas import unescape_formula, unescape_formulas
 from node.tables.layout import (
@@ -28,7 +30,7 @@ from node.tables.layout import (
     split_records,
 )
 from node.tables.prefetch import prefetch
-from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, Numbers, RawTable
+from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, Numbers, RawTable, is_among
 from node.tables.read_as import ReadAs
 from node.tables.records import OPEN_QUOTE, count_byte, rows_end, split_at_rows, verbatim_records
 from node.tables.sources import TableSource
@@ -48,9 +50,52 @@ _TRAILING_CHARACTERS = " \t\r\n\x1a"
 """The last one is the end-of-file character that DOS programs write."""
 
 
+@dataclass(frozen=True, slots=True)
+class _Structure:
+    """What the first rows show about a file."""
+
+    encoding: str
+    separator: str
+    is_old_mac: bool
+    layout: Layout
+    skipped_bytes: int
+    lines_above: int
+    gaps: frozenset[str]
+    text_format: TextFormat
+
+
 def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
     """Open a delimited text file, which may be compressed. Raises `TableError`."""
     source = unpacked(stored)
+    found = cached(source, ("structure", read_as), lambda: _find_structure(source, read_as))
+    encoding, separator, layout = found.encoding, found.separator, found.layout
+    names = tuple(map(unescape_formula, layout.names))
+
+    def batches() -> Iterator[Batch]:
+        pieces = text_pieces(source, encoding)
+        chunks = ((piece, done * stored.size_bytes // source.size_bytes) for piece, done in pieces)
+        if found.is_old_mac:
+            chunks = ((chunk.replace(b"\r", b"\n"), bytes_read) for chunk, bytes_read in chunks)
+        parsed = _batches(source.name, split_at_rows(chunks, source.name), names, separator, found.skipped_bytes)
+        return prefetch(parsed) if source.size_bytes > PIECE_BYTES else parsed
+
+    return RawTable(
+        names,
+        batches,
+        (*_format_notes(source.name, separator, encoding, read_as), *layout.notes),
+        is_hand_editable=True,
+        unnamed=layout.unnamed,
+        index_column=layout.index_column,
+        gaps=found.gaps,
+        meanings=dict(zip(names, layout.meanings, strict=False)),
+        copy=lambda kept: _copy(source, encoding, separator, layout, kept),
+        lines=lambda numbers: numbers + found.lines_above,
+        text_format=found.text_format,
+        parsed_by=(encoding, separator, names, found.skipped_bytes),
+    )
+
+
+def _find_structure(source: TableSource, read_as: ReadAs) -> _Structure:
     encoding = choose_encoding(source, read_as)
     with reporting_limits(source.name):
         head, is_old_mac = _head(source, encoding)
@@ -64,31 +109,17 @@ def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
     layout = find_layout(records, source.name, skip_records, row_names=row_names, read_as=read_as)
     if read_as.separator is None:
         require_separator_detected(layout.names, source.name)
-    skipped_bytes = ends[layout.first_row_index - 1]
-    names = tuple(map(unescape_formula, layout.names))
-    # Blank lines have no number.
-    lines_above = sum(map(bool, records[: layout.first_row_index]))
     with source.open() as file:
         text_format = TextFormat.of_file(file.read(len(codecs.BOM_UTF32)), head, encoding, separator)
-
-    def batches() -> Iterator[Batch]:
-        pieces = text_pieces(source, encoding)
-        chunks = ((piece, done * stored.size_bytes // source.size_bytes) for piece, done in pieces)
-        if is_old_mac:
-            chunks = ((chunk.replace(b"\r", b"\n"), bytes_read) for chunk, bytes_read in chunks)
-        return prefetch(_batches(source.name, split_at_rows(chunks, source.name), names, separator, skipped_bytes))
-
-    return RawTable(
-        names,
-        batches,
-        (*_format_notes(source.name, separator, encoding, read_as), *layout.notes),
-        is_hand_editable=True,
-        unnamed=layout.unnamed,
-        index_column=layout.index_column,
+    return _Structure(
+        encoding,
+        separator,
+        is_old_mac,
+        layout,
+        skipped_bytes=ends[layout.first_row_index - 1],
+        # Blank lines have no number.
+        lines_above=sum(map(bool, records[: layout.first_row_index])),
         gaps=frozenset({"NA"}) if has_unquoted_na(head, separator) else frozenset(),
-        meanings=dict(zip(names, layout.meanings, strict=False)),
-        copy=lambda kept: _copy(source, encoding, separator, layout, kept),
-        lines=lambda numbers: numbers + lines_above,
         text_format=text_format,
     )
 
@@ -104,8 +135,7 @@ def _copy(source: TableSource, encoding: str, separator: str, layout: Layout, ke
         if len(layout.names) > 1:
             is_row &= ~np.asarray(pc.is_in(records, value_set=_BLANK_LINES))
         numbers = rows_before + np.cumsum(is_row)
-        candidates = kept[slice(*np.searchsorted(kept, [rows_before, numbers[-1]], "right"))]
-        is_kept = ~is_row | np.isin(numbers, candidates)
+        is_kept = ~is_row | is_among(numbers, kept)
         content = encode(b"".join(records.filter(is_kept).to_pylist()).decode())
         records_before += len(records)
         rows_before = numbers[-1]
@@ -169,7 +199,7 @@ def _batches(
             raise TableError(Message.of("{file}, row {row}: {reason}", file=name, row=rows_before, reason=OPEN_QUOTE))
         has_breaks = b'"' in rows and count_byte(rows, b"\n") >= count + rows.endswith(b"\n")
         doubts = _swallowed_rows(table, numbers, separator) if has_breaks else {}
-        if not doubts and b'\\"' in rows and re.search(rb'\\"\w', rows):
+        if not doubts and b"\\" in rows and re.search(rb'\\"\w', rows):
             doubts[""] = Message.finding(
                 "quotes-escaped", 'text may be misread: the file has \\" for a quote, where CSV needs two quotes'
             )
@@ -235,7 +265,10 @@ def _parse_rows(
                 ignore_empty_lines=len(names) > 1,
             ),
             convert_options=csv.ConvertOptions(
-                column_types=dict.fromkeys(names, pa.string()), strings_can_be_null=True, null_values=[""]
+                column_types=dict.fromkeys(names, pa.string()),
+                strings_can_be_null=True,
+                null_values=[""],
+                check_utf8=not rows.isascii(),
             ),
         )
     except pa.ArrowInvalid as error:

@@ -213,8 +213,12 @@ def _originals(source: TableSource, read_as: ReadAs, standard: Any, converted: A
     written = pa.Table.from_batches([batch.cells for batch in rows.batches])
     originals = {}
     for name in names:
-        cells = standard[name].combine_chunks()
-        texts = pc.if_else(cells.is_valid(), written[name].combine_chunks(), cells)
+        is_rewritten = not written[name].equals(standard[name])
+        if not is_rewritten and converted[name].equals(standard[name]):
+            continue
+        texts = cells = standard[name].combine_chunks()
+        if is_rewritten:
+            texts = pc.if_else(cells.is_valid(), written[name].combine_chunks(), cells)
         values = converted[name].combine_chunks()
         if not texts.equals(values) and changes_ids(texts, values):
             originals[name] = texts, cells

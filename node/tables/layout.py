@@ -146,6 +146,8 @@ def has_row_names(head: str, separator: str) -> bool:
 
 def has_unquoted_na(head: str, separator: str) -> bool:
     """Whether NA is unquoted while all other text is quoted, which is how R writes missing values."""
+    if "NA" not in head:
+        return False
     bare = set(re.split(rf"[{re.escape(separator)}\r\n]", re.sub('"(?:[^"]|"")*"', "", head)))
     return "NA" in bare and not any(cell[:1].isalpha() for cell in bare - {"NA", "TRUE", "FALSE", "NaN", "Inf"})
 

@@ -8,10 +8,13 @@ import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cache
 from typing import Any, Final
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from node.base.messages import Message
 from node.tables.diagnostics import are_bands, cause_of
@@ -72,7 +75,7 @@ _LIST = "^[0-9]{1,2}(,[0-9]{1,2}){2,}$"
 _SAMPLE_CELLS = 100
 """Number of cells that is enough to classify a column as text."""
 _FEW_CELLS = 8
-"""For so few cells, Arrow takes far longer to compile a pattern than `re` takes to rule it out."""
+"""For so few cells, Arrow takes far longer to compile a pattern than `re` takes to match it."""
 _UNPARSED_MAX = 20
 """Number of unparsable cells kept per column for diagnostics."""
 MISSING_MARKERS: Final = tuple(
@@ -197,13 +200,11 @@ class _Column:
             return
         if self.is_text:
             self._needs_normalizing = self._needs_normalizing or needs_normalizing(cells)
-            self._record_missing(cells, pc.is_in(cells, value_set=_MISSING_ARRAY), rows)
+            self._record_missing(cells, rows)
             return
-        gaps = cells.is_null()
+        cells, rows = _without_nulls(cells, rows)
         if self._gaps:
-            gaps = pc.or_(gaps, pc.is_in(cells, value_set=pa.array(list(self._gaps))))
-        if pc.any(gaps).as_py():
-            cells, rows = _drop_masked(cells, gaps, rows)
+            cells, rows = _drop_masked(cells, _are_among(cells, pa.array(list(self._gaps))), rows)
         if len(cells) and not self._is_plain(cells):
             self._count_shapes(cells, rows)
 
@@ -214,8 +215,7 @@ class _Column:
         elif self.shapes["point"]:
             shape = "point" if _can_cast(cells, pa.float64()) else None
         else:
-            zeros = pc.and_(pc.starts_with(cells, "0"), pc.greater(pc.binary_length(cells), 1))
-            shape = "whole" if _can_cast(cells, pa.int64()) and not pc.any(zeros).as_py() else None
+            shape = "whole" if _can_cast(cells, pa.int64()) and not _has_leading_zeros(cells) else None
         if shape is not None:
             self.shapes[shape] += len(cells)
         return shape is not None
@@ -223,10 +223,8 @@ class _Column:
     def _count_shapes(self, cells: Any, rows: Any) -> None:
         self._needs_normalizing = self._needs_normalizing or needs_normalizing(cells)
         if self._needs_normalizing:
-            cells = normalize_text(cells)
-        gaps = pc.is_in(cells, value_set=_MISSING_ARRAY)
-        self._record_missing(cells, gaps, rows)
-        remaining, rows = _drop_masked(cells, pc.or_(gaps, cells.is_null()), rows)
+            cells, rows = _without_nulls(normalize_text(cells), rows)
+        remaining, rows = _drop_masked(cells, self._record_missing(cells, rows), rows)
         self._zeros_matter = self._zeros_matter or _differ_in_zeros(remaining)
         shapes = _possible_shapes(remaining)
         # Try the most frequent shapes first, since most cells of a column are alike. The pattern of ambiguous dates
@@ -234,11 +232,10 @@ class _Column:
         for shape in sorted(shapes, key=lambda shape: (shape == "day or month first", -self.shapes[shape])):
             if not len(remaining):
                 return
-            matches = pc.match_substring_regex(remaining, _SHAPES[shape])
-            count = pc.sum(matches).as_py() or 0
-            if count:
+            matches = _matches(remaining, _SHAPES[shape])
+            if count := int(np.count_nonzero(matches)):
                 self.shapes[shape] += count
-                self._first.setdefault(shape, int(rows[pc.index(matches, True).as_py()]))
+                self._first.setdefault(shape, int(rows[matches.argmax()]))
                 if shape in _DATES:
                     self._record_times(remaining.filter(matches))
                 remaining, rows = _drop_masked(remaining, matches, rows)
@@ -248,7 +245,7 @@ class _Column:
             rows[: _UNPARSED_MAX - len(self._unparsed)].tolist(), remaining[:_UNPARSED_MAX].to_pylist(), strict=False
         ):
             self._unparsed.append((row, text))
-        self._has_lists |= bool(pc.any(pc.match_substring_regex(remaining, _LIST)).as_py())
+        self._has_lists |= bool(_matches(remaining, _LIST).any())
         self.shapes["text"] += len(remaining)
         self.is_text = self.shapes["text"] * 2 > self.shapes.total() >= _SAMPLE_CELLS
 
@@ -258,10 +255,13 @@ class _Column:
             self._has_times |= not pc.all(pc.match_substring_regex(days, MIDNIGHT)).as_py()
             self._has_nonstandard_times |= bool(pc.any(pc.match_substring_regex(days, NONSTANDARD_TIME)).as_py())
 
-    def _record_missing(self, cells: Any, gaps: Any, rows: Any) -> None:
-        if pc.any(gaps).as_py():
+    def _record_missing(self, cells: Any, rows: Any) -> NDArray[np.bool_]:
+        """Returns a mask of the missing-value markers."""
+        gaps = _are_among(cells, _MISSING_ARRAY)
+        if gaps.any():
             for gap in pc.unique(cells.filter(gaps)).to_pylist():
                 self._gaps.setdefault(gap, int(rows[pc.index(cells, gap).as_py()]))
+        return gaps
 
     def notation(self, decimal: str | None, day_first: bool | None) -> Notation:
         """`decimal` and `day_first` come from the other columns or from the user."""
@@ -351,6 +351,11 @@ class _Column:
         return replace(notation, type="timestamp[s]" if self._has_times else "date32[day]", day_order=order)
 
 
+def _has_leading_zeros(cells: Any) -> bool:
+    lengths = pc.binary_length(cells).to_numpy()
+    return bool(lengths.max() > 1 and (lengths[np.asarray(pc.starts_with(cells, "0"))] > 1).any())
+
+
 def _differ_in_zeros(cells: Any) -> bool:
     if not has_only(cells, "0", "9") or not pc.any(pc.starts_with(cells, "0")).as_py():
         return False
@@ -435,18 +440,32 @@ def _only(choices: Sequence[tuple[Any, set[str]]]) -> Any:
 
 def _possible_shapes(cells: Any) -> list[str]:
     """The shapes that some of these cells may have."""
+    # The first cell is tried alone, because it settles the question for most columns of numbers and dates.
+    return list(_SHAPES) if any(_matches(sample, _SHAPE_START).any() for sample in (cells[:1], cells)) else []
+
+
+def _matches(cells: Any, pattern: str) -> NDArray[np.bool_]:
+    """A mask of the cells that match a pattern. None may be null."""
     if len(cells) > _FEW_CELLS:
-        # The first cell is tried alone, because it settles the question for most columns of numbers and dates.
-        starts = (pc.match_substring_regex(sample, _SHAPE_START) for sample in (cells[:1], cells))
-        return list(_SHAPES) if any(pc.any(matches).as_py() for matches in starts) else []
-    texts = cells.to_pylist()
-    return [shape for shape, pattern in _SHAPES.items() if any(re.search(pattern, text) for text in texts)]
+        return np.asarray(pc.match_substring_regex(cells, pattern), np.bool_)
+    return np.array([_compiled(pattern).search(text) is not None for text in cells.to_pylist()], np.bool_)
+
+
+@cache
+def _compiled(pattern: str) -> re.Pattern[str]:
+    """Unlike in RE2, Python's `$` also matches before a final line break."""
+    return re.compile(pattern.replace("$", r"\Z"))
+
+
+def _are_among(cells: Any, texts: Any) -> NDArray[np.bool_]:
+    return np.asarray(pc.is_in(cells, value_set=texts), np.bool_)
 
 
 def _can_cast(cells: Any, type_: Any) -> bool:
     """Whether all cells are values of the type. A few are tried first, since a failed conversion is slow."""
+    samples = (cells[:1], cells[-1:], cells[:_SAMPLE_CELLS]) if len(cells) > _FEW_CELLS else ()
     try:
-        for sample in (cells[:1], cells[-1:], cells[:_SAMPLE_CELLS], cells):
+        for sample in (*samples, cells):
             values = sample.cast(type_)
     except pa.ArrowInvalid:
         return False
@@ -463,6 +482,13 @@ def _common_cause(texts: Sequence[str]) -> str | None:
     return cause if 2 * count > len(texts) >= 2 * len(affixes) else None
 
 
-def _drop_masked(cells: Any, mask: Any, rows: Any) -> tuple[Any, Any]:
-    keep = pc.invert(mask)
-    return cells.filter(keep), rows[keep.to_numpy(zero_copy_only=False)]
+def _without_nulls(cells: Any, rows: Any) -> tuple[Any, Any]:
+    return _drop_masked(cells, np.asarray(cells.is_null()), rows) if cells.null_count else (cells, rows)
+
+
+def _drop_masked(cells: Any, mask: NDArray[np.bool_], rows: Any) -> tuple[Any, Any]:
+    if not mask.any():
+        return cells, rows
+    if mask.all():
+        return cells[:0], rows[:0]
+    return cells.filter(~mask), rows[~mask]

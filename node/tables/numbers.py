@@ -20,7 +20,8 @@ def parse_numbers(cells: Any) -> tuple[NDArray[np.float64], NDArray[np.intp]]:
     if pa.types.is_string(cells.type) or pa.types.is_boolean(cells.type):
         # A plain cast is several times as fast as `typed`, but a failed one is slow, so a few cells are tried first.
         with suppress(pa.ArrowInvalid):
-            cells[:_SAMPLE_CELLS].cast(pa.float64())
+            if len(cells) > _SAMPLE_CELLS:
+                cells[:_SAMPLE_CELLS].cast(pa.float64())
             numbers = cells.cast(pa.float64()).to_numpy(zero_copy_only=False)
             if np.count_nonzero(np.isfinite(numbers)) == len(cells) - cells.null_count:
                 return numbers, np.empty(0, np.intp)

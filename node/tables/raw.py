@@ -1,11 +1,12 @@
 """Types for batches of raw rows, before their cells are parsed."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
+from numpy.typing import NDArray
 
 from node.base.messages import SENTENCE, Message
 from node.tables.errors import TableError
@@ -89,7 +90,7 @@ class RawTable:
     applied_codes: frozenset[tuple[str, str]] = frozenset()
     """(column, code) for each declared missing code that the format's reader has found and removed."""
     copy: Callable[[Numbers], Iterator[bytes]] | None = None
-    """For a text file, yields its bytes with only the rows that have these ascending numbers, and blanks for the others."""
+    """For a text file, yields its bytes with only the rows that have these sorted numbers, and blanks for the rest."""
     metadata: Mapping[bytes, bytes] = field(default_factory=dict)
     """The metadata of a Parquet file's schema."""
     repeated: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -102,6 +103,8 @@ class RawTable:
     """Converts row numbers to those of the sheet or text file, which count the header and skipped rows too."""
     text_format: TextFormat | None = None
     """For a delimited file."""
+    parsed_by: Hashable = None
+    """All that the batches depend on besides the source, if readers with different hints can share them."""
 
 
 class BrokenRows:
@@ -131,6 +134,14 @@ class BrokenRows:
         """Return the rows added since the last call, in ascending order."""
         rows, self._pending = tuple(self._pending), []
         return rows
+
+
+def is_among(rows: Numbers, numbers: Numbers) -> NDArray[np.bool_]:
+    """For each of a batch's rows, whether it has one of the numbers. Both are in ascending order."""
+    if not len(rows):
+        return np.zeros(0, np.bool_)
+    first, end = np.searchsorted(numbers, [rows[0], rows[-1] + 1])
+    return np.isin(rows, numbers[first:end])
 
 
 def listed(names: Sequence[str], noun: str = "columns") -> str:

@@ -232,7 +232,8 @@ def _read(
                 labelled = read_statistical_file(source, read_as, texts, numbers, StoredVariables(source, table))
                 table = replace(labelled, metadata=table.metadata)
     if not _has_variables(source, table):
-        table = replace(table, batches=partial(cached_batches, source, ("rows", _unlabelled(read_as)), table.batches))
+        key = "rows", table.parsed_by or _unlabelled(read_as)
+        table = replace(table, batches=partial(cached_batches, source, key, table.batches))
     table = with_distinct_names(table)
     if not read_as.units:
         return table
@@ -365,7 +366,7 @@ def _batches(
 ) -> Iterator[Batch]:
     """`dates` has the type of each column of Excel serial numbers."""
     # A table without rows still has its columns.
-    empty_cells = pa.RecordBatch.from_arrays([pa.array([], pa.string()) for _ in names], names=list(names))
+    empty_cells = pa.RecordBatch.from_arrays([pa.array([], pa.string())] * len(names), names=list(names))
     first = next(batches, Batch(np.empty(0, np.int64), empty_cells, (), 0))
     for batch in chain([first], batches):
         non_empty = data_rows(batch, scan)

@@ -18,7 +18,7 @@ from pyarrow import parquet
 from node.tables.errors import TableError
 from node.tables.matcher import cell_texts
 from node.tables.persons import canonical_id, may_have_ids
-from node.tables.raw import Batch, Numbers
+from node.tables.raw import Batch, Numbers, is_among
 from node.tables.read_as import ReadAs
 from node.tables.reading import column_names, open_raw, open_rows
 from node.tables.readstat.stored import open_variables, with_stored_values
@@ -95,17 +95,16 @@ def vanishing_values(source: TableSource, removed: Numbers, read_as: ReadAs) -> 
         for name, own in vanishing.items():
             own |= values(cells[name])
     for batch in rows.reread(rows.names):
-        others = batch.cells.filter(pa.array(~np.isin(batch.rows, removed)))
+        stays = pa.array(~np.isin(batch.rows, removed))
         for name, own in vanishing.items():
             if own:
-                own -= values(may_have_ids(plain(others[name]), own))
+                own -= values(may_have_ids(plain(batch.cells[name].filter(stays)), own))
     return {name: len(own) for name, own in vanishing.items() if own}
 
 
 def _selected(batches: Iterable[Batch], numbers: Numbers) -> Iterator[Any]:
     for batch in batches:
-        at = np.minimum(np.searchsorted(numbers, batch.rows), len(numbers) - 1)
-        yield batch.cells.filter(pa.array(numbers[at] == batch.rows))
+        yield batch.cells.filter(pa.array(is_among(batch.rows, numbers)))
 
 
 def _pandas_layout(header: bytes) -> dict[str, str]:

@@ -31,7 +31,8 @@ _CONVERTED_TYPES: Final = {pa.int64(): "integer", pa.float64(): "number", pa.dat
 
 def changes_ids(texts: Any, values: Any) -> bool:
     """Whether an exclusion by one of a column's texts would match other rows among the values converted from them."""
-    pairs = pa.table({"text": texts, "value": plain(values)}).group_by(["text", "value"]).aggregate([])
+    pairs = pa.table({"text": texts, "value": plain(values)})
+    pairs = pairs.group_by(["text", "value"], use_threads=False).aggregate([])
     texts, values = (cells.combine_chunks() for cells in pairs.select(["text", "value"]).columns)
     spellings = pc.unique(pc.replace_substring_regex(pc.utf8_lower(texts), r"^(-?[0-9]+)\.0+$", r"\1"))
     if len(spellings) > len(pc.unique(values)) and not pa.types.is_boolean(values.type):

@@ -199,6 +199,14 @@ def _plain_numbers(schema_type: str, cells: Any) -> Any:
     return None
 
 
+def _plain_dates(cells: Any) -> Any:
+    """Like `_plain_numbers`, for dates. Unlike `strptime`, Arrow's cast rejects 30 February."""
+    with suppress(pa.ArrowInvalid):
+        cells[:_SAMPLE_CELLS].cast(pa.date32())
+        return cells.cast(pa.date32())
+    return None
+
+
 def _from_text(schema_type: str, cells: Any) -> tuple[Any, Any]:
     if schema_type in _PLAIN_LENGTHS and (values := _plain_numbers(schema_type, cells)) is not None:
         return values, _all_false(cells)
@@ -216,6 +224,8 @@ def _from_text(schema_type: str, cells: Any) -> tuple[Any, Any]:
             values, infinite = _finite(_remove_pattern(valid_cells, "+", r"^\+").cast(pa.float64()))
             return values, pc.or_(invalid, infinite)
         case "date":
+            if (days := _plain_dates(cells)) is not None:
+                return days, _all_false(cells)
             valid_cells, invalid = _null_invalid(cells, _is_date(cells))
             return valid_cells.cast(pa.date32()), invalid
         case "time":

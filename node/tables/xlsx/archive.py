@@ -9,6 +9,7 @@ import sys
 import zipfile
 import zlib
 from collections.abc import Iterator
+from itertools import chain
 from typing import BinaryIO, Final
 from urllib.parse import unquote
 from xml.parsers import expat
@@ -60,11 +61,7 @@ class Archive:
 
     def elements(self, part: str) -> Iterator[Element]:
         """The part's elements, each after its children."""
-        self.admit(part)
-        parser = _Parser()
-        for piece in self._inflated(part, _XML_PIECE_BYTES):
-            yield from parser.feed(piece)
-        yield from parser.feed(b"")
+        return chain.from_iterable(self._parsed(part))
 
     def admit(self, part: str, own_limit: Expansion = UNPACKED) -> tuple[int, int]:
         """Measure the part before it is parsed, which is a hundred times slower. Returns (bytes, tags)."""
@@ -85,6 +82,12 @@ class Archive:
             require(size_bytes, tags)
         self._measured[part] = size_bytes, tags
         return size_bytes, tags
+
+    def _parsed(self, part: str) -> Iterator[list[Element]]:
+        self.admit(part)
+        parser = _Parser()
+        yield from map(parser.feed, self._inflated(part, _XML_PIECE_BYTES))
+        yield parser.feed(b"")
 
     def _stored_name(self, part: str) -> str:
         return part if part in self._names else self._equivalents.get(_normalized(part), part)

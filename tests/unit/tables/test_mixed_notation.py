@@ -2,6 +2,7 @@
 
 import json
 
+import numpy as np
 import pyarrow as pa
 import pytest
 from openpyxl import Workbook
@@ -9,6 +10,9 @@ from openpyxl import Workbook
 from node.edge.databases.columns import ResultColumn
 from node.edge.databases.values import as_batch
 from node.tables import file_source, open_rows, parse_read_as
+from node.tables.notation import FormatDetector
+from node.tables.raw import Batch
+from node.tables.read_as import AUTO_DETECT
 
 ROWS = [(2.233, "2,5"), (1.595, "7,5"), ("n/a", "2,5"), (4.771, "7,5")]
 
@@ -58,3 +62,32 @@ def test_lists_of_codes_stay_as_they_are(tmp_path):
     (tmp_path / "rows.csv").write_text("".join(["x;y\n", *(f"{cell};a\n" for cell in cells)]))
 
     assert read(tmp_path / "rows.csv")["x"] == cells
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "7",
+        "007",
+        "-1.50",
+        "1,234",
+        "1 234,5",
+        "1e5",
+        " 7",
+        "7\t",
+        "7\n",
+        "NA",
+        "TRUE",
+        "31.01.2024",
+        "jan 3, 2024",
+        "x",
+    ],
+)
+def test_few_cells_have_the_notation_of_many(cell):
+    def notation(count):
+        detector = FormatDetector(["a"])
+        cells = pa.record_batch({"a": pa.array([None, *[cell] * count], pa.string())})
+        detector.update(Batch(np.arange(1, count + 2), cells, (), 0))
+        return detector.notations(AUTO_DETECT, {})["a"]
+
+    assert notation(2) == notation(20)

@@ -52,3 +52,13 @@ def test_a_number_is_read_the_same_whatever_else_is_in_its_column(kind):
         beside_a_word = typed(kind, pa.array([text, None, "word"]))
 
         assert [part.to_pylist() for part in alone] == [part.to_pylist()[:2] for part in beside_a_word], text
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["2024-02-29", "2023-02-29", "2024-04-31", "2024-13-01", "2024-1-01", "20240101", "2024-01-01 00:00", "0000-01-01"],
+)
+def test_a_date_is_read_alike_beside_an_invalid_one(text: str) -> None:
+    alone, beside = (typed("date", pa.array(cells)) for cells in ([text], [text, "soon"]))
+
+    assert [part[0] for part in alone] == [part[0] for part in beside]

@@ -33,6 +33,7 @@ from node.edge.vault.originals import Identity, Original
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.sources import IMAGES
 from node.tables import TableError, TableSource, parse_read_as
+from node.tables.cache import cached
 from node.tables.ids import Matches, find_persons
 from node.tables.positions import row_positions
 from node.tables.redcap_choices import count_by_choice
@@ -215,7 +216,7 @@ def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matc
         buffered.writelines(pieces)
         buffered.detach()
         encoding = table.source.encoding if kind == "csv" else ""
-        return TableSource(table.source.name, kind, file.size_bytes, file.open, encoding=encoding)
+        return TableSource(table.source.name, kind, file.size_bytes, file.open, encoding=encoding, identity=file)
 
     def add(add_version: Callable[[Content], Version]) -> Version:
         # Before the version exists, so that it is never used without this record.
@@ -296,5 +297,8 @@ def source_of(content: Content) -> TableSource:
 
 
 def _sha256(source: TableSource) -> Digest:
-    with source.open() as file:
-        return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[call-overload]
+    def compute() -> Digest:
+        with source.open() as file:
+            return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[call-overload]
+
+    return cached(source, "sha256", compute)

@@ -126,7 +126,7 @@ def examine(vault: Vault, folder: Folder, version: Version, *, is_searched: bool
     if cause is None:
         return Finding(version, obstacle=_OLDER_VAULT)
     try:
-        identity = (version.plain_bytes, vault.sha256(version))
+        identity = (version.plain_bytes, stored_table(vault, version).sha256())
     except (ExplainedError, OSError) as error:
         return Finding(version, obstacle=Message.of("it cannot be read ({error})", error=error))
     records = vault.exclusions.all()
