@@ -17,7 +17,7 @@ from contextlib import suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import IO, Any, Final, NoReturn
-from weakref import WeakSet
+from weakref import WeakSet, finalize
 
 from node.api.simulation import console
 from node.api.simulation.separation import Separation
@@ -137,6 +137,9 @@ def _live_as_fork() -> NoReturn:
     try:
         for pipe in list(_pipes):
             pipe.close()
+        # They clean up what the parent has made. PyTorch's would copy many pages, to unregister its operators.
+        for inherited in list(finalize._registry):  # type: ignore[attr-defined]
+            inherited.atexit = False
         try:
             _main()
             status = 0

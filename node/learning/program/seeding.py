@@ -8,13 +8,14 @@ import hashlib
 import random
 import secrets
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final
 
 import numpy as np
 import torch
 from torch.utils.data import DataLoader, get_worker_info
 
+from node.base.gpus import may_have_gpu
 from node.base.ml.ports import LearnerError
 from node.learning.program.catalog import needs_secret_seeds
 from node.learning.spec.recipe import Recipe
@@ -22,6 +23,7 @@ from node.learning.spec.recipe import Recipe
 _SECRET_BYTES: Final = 32
 _TORCH_STATE: Final = slice(3, 3 + 624)
 """The Mersenne Twister's state among the 64-bit words of `torch.get_rng_state()`."""
+_may_have_gpu: Final = cache(may_have_gpu)
 _iterate_loader: Final = DataLoader.__iter__
 
 
@@ -89,8 +91,9 @@ def _fill_generators(key: bytes) -> None:
 
 
 def _seed_torch(seed: int) -> torch.Generator:
-    # `torch.manual_seed` formats a stack trace for each kind of accelerator, even in a build that has none.
-    if torch.accelerator.current_accelerator() is None:
+    # `torch.manual_seed` formats a stack trace for each kind of accelerator, even on a machine that has none.
+    accelerator = torch.accelerator.current_accelerator()
+    if accelerator is None or (accelerator.type == "cuda" and not _may_have_gpu()):
         return torch.default_generator.manual_seed(seed)
     return torch.manual_seed(seed)
 
