@@ -146,9 +146,14 @@ class Models:
         from node.api.training.predictor import Predictor, require_predictions
 
         path, _ = await self._file_of(model)
-        content = await run_in_thread(lambda: read_model_file(path))
-        require_predictions(model, content)
-        await run_in_thread(lambda: require_runnable(self._session, model, content, data))
+
+        def read_allowed_model() -> Buffer:
+            content = read_model_file(path)
+            require_predictions(model, content)
+            require_runnable(self._session, model, content, data)
+            return content
+
+        content = await run_in_thread(read_allowed_model)
         hints = await reading_hints(self._session, model, content, data, (*read_as, *code_hints(missing, real)))
         predictor = Predictor(self._session, content, threshold=threshold, future=future, interval=interval)
 

@@ -1,6 +1,7 @@
 """Interprets the arguments that say how to read a model's input."""
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from node.api.arguments import is_model_file
@@ -28,6 +29,6 @@ async def reading_hints(
     recipe = read_preprocessing(open_model(content)[0]).recipe
     if data is not None and not recipe.uses_load_data:
         hints = await with_encoding(session, data, hints)
-    return await run_in_thread(
-        lambda: with_approved_codes(session.folder, job, recipe, hints, session.say, labelled=labelled)
-    )
+    complete = partial(with_approved_codes, session.folder, job, recipe, hints, session.say, labelled=labelled)
+    # Only a job has an approval to read from the disk.
+    return complete() if job is None else await run_in_thread(complete)

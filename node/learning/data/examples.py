@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -13,6 +14,9 @@ from node.learning.data.rows import Rows
 from node.learning.data.undeclared import merge_undeclared
 from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import Recipe
+
+_FEW_ROWS: Final = 100
+"""Their memory is not worth returning, because the next prediction would have to fetch it again."""
 
 
 def read_rows(
@@ -27,7 +31,8 @@ def read_rows(
     if not recipe.uses_load_data:
         rows = table.read_rows(recipe, path, labelled=labelled, read_as=read_as, categories=categories)
         # Arrow's allocator would keep the memory that held the file's text, which NumPy and torch cannot reuse.
-        pa.default_memory_pool().release_unused()
+        if rows.count + rows.unlabelled > _FEW_ROWS:
+            pa.default_memory_pool().release_unused()
         return rows
     return replace(read_program_rows(recipe, path, labelled=labelled), read_as=tuple(read_as))
 

@@ -45,6 +45,7 @@ from node.tables.matcher import EXACT_INTEGER_MAX, Legacy, Matcher, cell_texts
 from node.tables.numbers import parse_coded_numbers
 from node.tables.zones import read_times, why_refused
 
+_EMPTY_TEXT: Final = pa.scalar("")
 _WITH_SEPARATORS: Final = "^[+-]?[0-9.,' \u2019]*[.,' \u2019][0-9]+$"
 
 
@@ -195,7 +196,9 @@ def _normalize_cells(column: pa.ChunkedArray) -> pa.Array:
     cells = plain(column.combine_chunks())
     if pa.types.is_decimal(cells.type) and cells.type.scale:
         return typed("number", cells)[0]
-    return pc.if_else(pc.equal(cells, ""), pa.scalar(None, pa.string()), cells) if _is_text(cells) else cells
+    if _is_text(cells) and (is_empty := pc.equal(cells, _EMPTY_TEXT)).true_count:
+        return pc.if_else(is_empty, pa.scalar(None, pa.string()), cells)
+    return cells
 
 
 def _weights(recipe: Recipe, column: _Column) -> Floats:
@@ -240,12 +243,14 @@ def _seconds(declared: Date, column: _Column, notes: list[str]) -> Floats:
 def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Floats:
     """Parse cells as floats, with NaN for missing values. `hint` is added to the error for a non-numeric cell."""
     values, invalid = parse_floats(column.cells, markers, column.stored, column.matching.legacy)
+    if not invalid.true_count:
+        return values
     _require_format(column, invalid, _WITH_SEPARATORS, ("decimal-comma", "decimal-point"))
     first = pc.index(invalid, True).as_py()
-    cause = cause_of(column.cells[first].as_py()) if first >= 0 and _is_text(column.cells) else None
+    cause = cause_of(column.cells[first].as_py()) if _is_text(column.cells) else None
     if cause and are_bands(column.cells.drop_null().unique().to_pylist()):
         cause = Message.of("the column has bands, so the job must declare it as categorical")
-    if first >= 0 and not cause and typed("time", column.cells[first : first + 1])[0][0].is_valid:
+    if not cause and typed("time", column.cells[first : first + 1])[0][0].is_valid:
         cause = Message.of(
             "it is a date, so the job must declare the column as one. If it was drafted from Excel serial numbers, "
             "draft it again with --read-as {hint}",

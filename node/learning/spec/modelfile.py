@@ -53,6 +53,8 @@ FROZEN_KEY: Final = "frozen"
 FOREST_TENSOR: Final = "forest"
 HEADER_BYTES_MAX: Final = 2 * PREPROCESSING_BYTES_MAX
 MODEL_FILE_BYTES_MAX: Final = 4 * PARAMETERS_MAX + HEADER_BYTES_MAX
+CACHED_BYTES_MAX: Final = 2 << 20
+"""The last model file of up to this size is not validated again, because each step of a prediction opens it."""
 
 
 Floats32 = np.ndarray[Any, np.dtype[np.float32]]
@@ -216,6 +218,17 @@ def open_forest(file: Buffer) -> tuple[Preprocessing, Forest | None]:
 
 
 def _open(file: Buffer) -> tuple[bytes, Preprocessing, memoryview, Forest | None]:
+    if isinstance(file, bytes) and len(file) <= CACHED_BYTES_MAX:
+        return _validated_once(file)
+    return _validated(file)
+
+
+@lru_cache(maxsize=1)
+def _validated_once(file: bytes) -> tuple[bytes, Preprocessing, memoryview, Forest | None]:
+    return _validated(file)
+
+
+def _validated(file: Buffer) -> tuple[bytes, Preprocessing, memoryview, Forest | None]:
     if len(file) > MODEL_FILE_BYTES_MAX:
         raise LearnerError(f"The model file has {len(file)} bytes; at most {MODEL_FILE_BYTES_MAX} are allowed.")
     start, header = _read_header(file)

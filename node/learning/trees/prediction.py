@@ -4,6 +4,7 @@ Following each row down a tree takes several gathers per level, which NumPy does
 whole column instead, and the rows that reach a node are a bitset. Trees share most thresholds, so tests are cached.
 """
 
+import math
 from typing import Final
 
 import numpy as np
@@ -24,7 +25,7 @@ _Bits = NDArray[np.uint8]
 def margins(forest: Forest, features: NDArray[np.float32]) -> NDArray[np.float64]:
     """Return the raw outputs, of shape (rows, outputs). The trees are summed in order, in float64."""
     if 0 < len(features) <= SINGLE_ROWS_MAX:
-        return np.array([_margins_of_row(forest, row) for row in features])
+        return np.array([_margins_of_row(forest, row) for row in features.tolist()])
     total = np.tile(np.array(forest.base, np.float64)[:, None], len(features))
     for start in range(0, len(features), BLOCK_ROWS):
         block = _Block(features[start : start + BLOCK_ROWS])
@@ -34,12 +35,18 @@ def margins(forest: Forest, features: NDArray[np.float32]) -> NDArray[np.float64
     return np.ascontiguousarray(total.T)
 
 
-def _margins_of_row(forest: Forest, row: NDArray[np.float32]) -> list[float]:
-    block, total = _Block(row[None]), list(forest.base)
+def _margins_of_row(forest: Forest, row: list[float]) -> list[float]:
+    total = list(forest.base)
     for index, tree in enumerate(forest.trees):
         node = 0
         while (left := tree.left.item(node)) != LEAF:
-            node = left + bool(block.goes_right(tree, node).item())
+            value = row[tree.feature.item(node)]
+            if math.isnan(value):
+                node = left + (not tree.default_left.item(node))
+            elif node in tree.right_categories:
+                node = left + (value in tree.right_categories[node])
+            else:
+                node = left + (value >= tree.threshold.item(node))
         total[index % len(total)] += tree.value.item(node)
     return total
 
