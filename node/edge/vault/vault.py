@@ -124,16 +124,10 @@ class Vault:
         by_owner = self._received_of_all()
         return [version for records in by_owner for name in records.names() for version in records.versions(name)]
 
-    def readable_received(self) -> list[Version]:
-        """Like `all_received`, but without the damaged versions."""
-        by_owner = self._received_of_all()
-        return [version for records in by_owner for name in records.names() for version in records.look(name)[0]]
-
-    def look(self) -> tuple[list[Version], list[Damage]]:
-        """All versions, own ones first, and those whose record is damaged."""
-        results = [
-            records.look(name) for records in (self.records, *self._received_of_all()) for name in records.names()
-        ]
+    def look(self, *, own: bool = True) -> tuple[list[Version], list[Damage]]:
+        """All versions, own ones first, and those whose record is damaged. Without `own`, only the fetched ones."""
+        by_owner = [self.records, *self._received_of_all()] if own else self._received_of_all()
+        results = [records.look(name) for records in by_owner for name in records.names()]
         return [v for versions, _ in results for v in versions], [d for _, damages in results for d in damages]
 
     def delete_received(self, owner: OrgId, digests: Iterable[Digest]) -> None:

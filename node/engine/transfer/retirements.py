@@ -58,7 +58,7 @@ class RetirementWatch:
 
     async def ask(self, *, everything: bool) -> None:
         """Raises `OSError`."""
-        versions = await asyncio.to_thread(self._vault().readable_received)
+        versions, _ = await asyncio.to_thread(self._vault().look, own=False)
         self._owners = sorted({version.owner for version in versions if version.received is not None})
         if everything:
             self._sources = set(self._fetcher.sources(self._owners))
