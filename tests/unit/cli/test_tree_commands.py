@@ -81,7 +81,7 @@ def test_check_trains_trees_and_counts_boosting_rounds(run, tmp_path):
     write_rows(tmp_path, 1200)
     run("job new rows.csv --label ill --model trees")
     job = tmp_path / "job.toml"
-    job.write_text(job.read_text().replace("patience = 40", "patience = 3").replace("rate = 0.1", "rate = 0.5"))
+    job.write_text(job.read_text().replace("patience = 20", "patience = 3").replace("rate = 0.1", "rate = 0.5"))
 
     text = run("job check job.toml --data rows.csv --rounds 4 --verbose").output
     report = json.loads(run("job check job.toml --data rows.csv --json").stdout)

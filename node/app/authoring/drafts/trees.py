@@ -17,7 +17,8 @@ from node.learning.trees.boosting import length_bound
 from node.learning.trees.layout import CATEGORIES_MAX
 from node.learning.trees.objectives import outputs_of
 
-PATIENCE: Final = 40
+PATIENCE: Final = 20
+"""The validation loss can stall for 10 rounds and then fall again. See docs/internals/benchmarks.md."""
 UNSAMPLED_COLUMNS_MAX: Final = 8
 """Up to this many columns, each tree gets all. Half of so few would rarely hold all columns of an interaction."""
 SAMPLED_FEATURES_MIN: Final = 16

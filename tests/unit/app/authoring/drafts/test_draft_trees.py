@@ -48,7 +48,7 @@ def test_a_tree_draft_has_no_transforms_declares_codes_and_drops_ids(tmp_path):
     income, level, seen, ward = recipe.columns
     assert (default[0].transform, default[1].missing) == ("signed_log", (9999,))
     assert (income.transform, level.missing, seen.parts, ward.open) == ("none", (9999,), ("month", "weekday"), True)
-    assert (recipe.held_out, recipe.model.early_stopping_rounds) == (True, 40)
+    assert (recipe.held_out, recipe.model.early_stopping_rounds) == (True, 20)
     assert "# 9999 probably means missing: it is in 34 rows" in text
     assert "# range in your data: 150 to 269" in text
     assert "[aggregation]" not in text
