@@ -109,7 +109,8 @@ def _formula(outcome: str = "", time: str = "", event: str = "", terms: Sequence
 
 def _question(study: Study, analysis: Analysis) -> Question:
     query = analysis.query
-    rows = [("Study", study["name"]), ("Data owners", ", ".join(analysis.sites))]
+    text = query_text(query.model_dump(mode="json"), with_cost=False)
+    rows = [("Query", text), ("Data owners", ", ".join(analysis.sites))]
     notes = [Message.of("All members permanently see the query, but not its result. It counts against the quota.")]
     if query.kind not in study["kinds"]:
         notes.append(Message.of("The study does not approve this kind of query automatically."))
@@ -119,8 +120,8 @@ def _question(study: Study, analysis: Analysis) -> Question:
         notes.insert(0, Message.of("What a query spends is never given back once it has started."))
         if any(is_swamped(each["noise_share"]) for each in forecast["forecast"]):
             notes.insert(0, Message.of("Noise would swamp some of the result. Spend more, or use fewer groups."))
-    text = query_text(query.model_dump(mode="json"), with_cost=False)
-    return Confirmation(tuple(rows), words=Message.of("Ask the query “{name}”?", name=text), notes=tuple(notes))
+    words = Message.of("Ask this query in the study “{name}”?", name=study["name"])
+    return Confirmation(tuple(rows), words=words, notes=tuple(notes))
 
 
 def _cost_rows(forecast: dict[str, Any]) -> list[tuple[str, str]]:

@@ -77,7 +77,7 @@ async def test_each_role_and_language_meets_no_fault_in_any_record_at_any_member
 async def test_protected_work_has_no_fault_and_no_form_acts_without_a_question(tmp_path, monkeypatch):
     async with protected_network(tmp_path) as network:
         share_held_keys(monkeypatch, network.cluster[OWNER])
-        report = await crawl(network, [Visitor(OWNER, "admin", "zh")], unsubmitted=[*SLOW, "data.erase"])
+        report = await crawl(network, [Visitor(OWNER, "admin", "zh")], unsubmitted=[*SLOW, "data.erase", "stats.ask"])
         async with dashboard(network.cluster) as (_, _, browser):
             for action, fields in typed_forms(network).items():
                 page = (await browser.open(f"/do/{action}", fields))[2]

@@ -56,6 +56,9 @@ def filled(form):
         elif field.name == "outcome":
             # It is optional, because a formula can replace it.
             values.append((field.name, "disease"))
+        elif field.name == "row":
+            # It must differ from the cross table's column.
+            values.append((field.name, "sex"))
         elif field.kind == "select":
             values += [(field.name, value) for value in _chosen(field)]
         elif operation_of(form) == "jobs.new" and field.name in ("name", "purpose"):
