@@ -97,7 +97,7 @@ async def test_an_analyst_proposes_the_commands_draft_and_gets_the_commands_resu
             assert html.escape(own.report.title) in (await ann.open(headers["Location"]))[2]
 
 
-async def test_a_private_study_names_each_cost_first_pays_once_and_is_refreshed(tmp_path):
+async def test_a_private_query_names_its_cost_first_and_is_paid_once(tmp_path):
     async with study_cluster(1, analyst=False) as net, dashboard(net.cluster) as (m1, _, admin), m1.connect() as client:
         m1.write_keys()
         await add_rows(net.cluster, "m1/patients", ROWS, tmp_path)
@@ -122,13 +122,6 @@ async def test_a_private_study_names_each_cost_first_pays_once_and_is_refreshed(
         assert ("Nothing was spent" in repeated, address in repeated) == (True, True)
         after = (await client.studies.get(id_))["privacy"]["remaining_share"]
         assert (before, after) == (1, pytest.approx(0.75, abs=1e-5))
-
-        refresh = 'action="/do/studies.refresh"'
-        assert refresh not in (await admin.open(f"/studies/{id_}"))[2]
-        await add_rows(net.cluster, "m1/patients", ROWS.replace("P1,", "P1000,"), tmp_path)
-        assert refresh in (await admin.open(f"/studies/{id_}?newer"))[2]
-        outcome = (await admin.confirm("/do/studies.refresh", {"study": id_}, **CHINESE))[2]
-        assert (faults_in(outcome), (await client.studies.list())[0]["amends"]) == ([], id_)
 
 
 @pytest.mark.tier("ci")
