@@ -138,7 +138,7 @@ def _copy(source: TableSource, encoding: str, separator: str, layout: Layout, ke
         is_kept = ~is_row | is_among(numbers, kept)
         content = encode(b"".join(records.filter(is_kept).to_pylist()).decode())
         records_before += len(records)
-        rows_before = numbers[-1]
+        rows_before = int(numbers[-1])
         size_bytes += len(content)
         yield content
     yield encode(blank) * ((source.size_bytes - size_bytes) // len(encode(blank)))

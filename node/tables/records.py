@@ -76,7 +76,8 @@ def _record_ends(text: bytes, separator: str) -> NDArray[np.intp]:
     closing = np.append(0, np.flatnonzero(~may_open) + 1)
     before = np.searchsorted(unpaired, breaks)
     since_closed = before - closing[np.searchsorted(closing, before, "right") - 1]
-    return breaks[since_closed % 2 == 0] + 1
+    ends: NDArray[np.int64] = breaks[since_closed % 2 == 0] + 1
+    return ends
 
 
 def count_byte(text: bytes | memoryview, byte: bytes) -> int:
