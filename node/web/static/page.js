@@ -56,6 +56,7 @@ function keepFragment({ currentTarget: link }) {
 
 document.addEventListener("htmx:after:swap", show);
 document.addEventListener("htmx:sse:error", onStreamError);
+document.addEventListener("htmx:error", () => showConnection("unreachable")); // A first connection is not retried.
 document.addEventListener("htmx:sse:after:connection", () => showConnection("connected"));
 document.querySelectorAll(".languages a").forEach((link) => link.addEventListener("click", keepFragment));
 setInterval(showTimes, 1000);

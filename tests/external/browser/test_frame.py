@@ -1,4 +1,4 @@
-"""The header that every page has."""
+"""What every page has around its content: the header, and the notice of a lost connection."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.members.test_web import dashboard
 
 
 @pytest.mark.timeout(300)
-async def test_two_roles_fit_the_header(open_link):
+async def test_two_roles_fit_the_header_and_a_silent_daemon_is_reported(open_link):
     async with Cluster(members=1, network="memory") as cluster, dashboard(cluster) as (member, login, _):
         users = Users(member.folder)
         users.add("alexandra", ["analyst", "approver"])
@@ -17,5 +17,9 @@ async def test_two_roles_fit_the_header(open_link):
 
         logo = await page.locator(".home").bounding_box()
         button = await page.get_by_role("button", name="Sign out").bounding_box()
+        await page.route("**/*?live", lambda route: route.abort())
+        await page.reload()
 
         assert button["y"] < logo["y"] + logo["height"]
+        await page.get_by_text("If it was restarted, sign in again.").wait_for()
+        assert not await page.get_by_text("Reconnecting").is_visible()
