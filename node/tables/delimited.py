@@ -88,7 +88,7 @@ def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
         index_column=layout.index_column,
         gaps=found.gaps,
         meanings=dict(zip(names, layout.meanings, strict=False)),
-        copy=lambda kept: _copy(source, encoding, separator, layout, kept),
+        copy=lambda kept: _copy(source, found, kept),
         lines=lambda numbers: numbers + found.lines_above,
         text_format=found.text_format,
         parsed_by=(encoding, separator, names, found.skipped_bytes),
@@ -124,15 +124,18 @@ def _find_structure(source: TableSource, read_as: ReadAs) -> _Structure:
     )
 
 
-def _copy(source: TableSource, encoding: str, separator: str, layout: Layout, kept: Numbers) -> Iterator[bytes]:
+def _copy(source: TableSource, found: _Structure, kept: Numbers) -> Iterator[bytes]:
     """Empty lines at the end take the place of the other rows."""
-    encode = codecs.getincrementalencoder(encoding)().encode
+    encode = codecs.getincrementalencoder(found.text_format.encoding)().encode
+    mark = encode(found.text_format.mark)
+    yield mark
+    size_bytes = len(mark)
     blank = ""
-    records_before = rows_before = size_bytes = 0
-    for records in verbatim_records((piece for piece, _ in text_pieces(source, encoding)), separator):
+    records_before = rows_before = 0
+    for records in verbatim_records((piece for piece, _ in text_pieces(source, found.encoding)), found.separator):
         blank = blank or records[0].as_py().decode()[-1]
-        is_row = records_before + np.arange(len(records)) >= layout.first_row_index
-        if len(layout.names) > 1:
+        is_row = records_before + np.arange(len(records)) >= found.layout.first_row_index
+        if len(found.layout.names) > 1:
             is_row &= ~np.asarray(pc.is_in(records, value_set=_BLANK_LINES))
         numbers = rows_before + np.cumsum(is_row)
         is_kept = ~is_row | is_among(numbers, kept)

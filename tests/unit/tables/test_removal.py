@@ -407,3 +407,13 @@ def test_verbatim_records_are_those_of_the_csv_module(pieces, separator):
 
     records = [record.decode() for array in arrays for record in array.to_pylist()]
     assert records == ["".join(lines[start:end]) for start, end in itertools.pairwise([0, *ends])]
+
+
+@pytest.mark.parametrize("mark", ["\ufeff", ""])
+@pytest.mark.parametrize("codec", ["utf-8", "utf-16-le", "utf-16-be", "gb18030"])
+def test_a_copy_keeps_the_byte_order_mark_or_its_absence(codec, mark):
+    source = store("csv", [f"{mark}id,v\r\n1,a\r\n2,b\r\n3,c".encode(codec)])
+
+    copy = copy_rows(source, np.array([1, 3]), parse_read_as([f"encoding={codec}"]), store)
+
+    assert copy.open().read() == f"{mark}id,v\r\n1,a\r\n3,c\n\n\n\n\n".encode(codec)
