@@ -4,7 +4,6 @@ Following each row down a tree takes several gathers per level, which NumPy does
 whole column instead, and the rows that reach a node are a bitset. Trees share most thresholds, so tests are cached.
 """
 
-import math
 from typing import Final
 
 import numpy as np
@@ -13,8 +12,6 @@ from numpy.typing import NDArray
 from node.learning.spec.forest import LEAF, Forest, Tree
 
 BLOCK_ROWS: Final = 1 << 16
-SINGLE_ROWS_MAX: Final = 4
-"""Up to this many rows follow their own paths, which skips most of the splits."""
 CACHED_TESTS_MAX: Final = 4096
 """Each takes one bit per row of a block."""
 
@@ -24,8 +21,6 @@ _Bits = NDArray[np.uint8]
 
 def margins(forest: Forest, features: NDArray[np.float32]) -> NDArray[np.float64]:
     """Return the raw outputs, of shape (rows, outputs). The trees are summed in order, in float64."""
-    if 0 < len(features) <= SINGLE_ROWS_MAX:
-        return np.array([_margins_of_row(forest, row) for row in features.tolist()])
     total = np.tile(np.array(forest.base, np.float64)[:, None], len(features))
     for start in range(0, len(features), BLOCK_ROWS):
         block = _Block(features[start : start + BLOCK_ROWS])
@@ -33,22 +28,6 @@ def margins(forest: Forest, features: NDArray[np.float32]) -> NDArray[np.float64
             leaves, paths = block.paths(tree)
             total[index % len(total), start : start + BLOCK_ROWS] += tree.value[leaves].astype(np.float64).take(paths)
     return np.ascontiguousarray(total.T)
-
-
-def _margins_of_row(forest: Forest, row: list[float]) -> list[float]:
-    total = list(forest.base)
-    for index, tree in enumerate(forest.trees):
-        node = 0
-        while (left := tree.left.item(node)) != LEAF:
-            value = row[tree.feature.item(node)]
-            if math.isnan(value):
-                node = left + (not tree.default_left.item(node))
-            elif node in tree.right_categories:
-                node = left + (value in tree.right_categories[node])
-            else:
-                node = left + (value >= tree.threshold.item(node))
-        total[index % len(total)] += tree.value.item(node)
-    return total
 
 
 def leaves_of(tree: Tree, features: NDArray[np.float32]) -> NDArray[np.int32]:
@@ -86,6 +65,7 @@ class _Block:
 
     def __init__(self, features: NDArray[np.float32]) -> None:
         self._features = features
+        self._all_rows = np.packbits(np.ones(len(features), np.bool_))
         self._columns: dict[int, tuple[NDArray[np.float32], _Bits]] = {}
         self._codes: dict[int, tuple[NDArray[np.intp], int]] = {}
         self._tests: dict[tuple[int, float], _Bits] = {}
@@ -96,14 +76,17 @@ class _Block:
         left = tree.left.tolist()
         depth = depth_of(tree)
         leaves, paths = np.zeros(1 << depth, np.int32), np.zeros(count, np.min_scalar_type((1 << depth) - 1))
-        level: list[tuple[int, int, _Bits]] = [(0, 0, np.full((count + 7) // 8, 255, np.uint8))]
+        level: list[tuple[int, int, _Bits]] = [(0, 0, self._all_rows)]
         for bit in (1 << at for at in range(depth)):
             went_right, below = np.zeros((count + 7) // 8, np.uint8), []
             for node, path, rows in level:
                 if left[node] == LEAF:
                     leaves[path] = node
                     continue
-                right = rows & self.goes_right(tree, node)
+                # A few rows reach only a few of the splits.
+                if not np.count_nonzero(rows):
+                    continue
+                right = rows & self._goes_right(tree, node)
                 went_right |= right
                 below += [(left[node], path, rows ^ right), (left[node] + 1, path | bit, right)]
             paths |= np.unpackbits(went_right, count=count) * paths.dtype.type(bit)
@@ -112,7 +95,7 @@ class _Block:
             leaves[path] = node
         return leaves, paths
 
-    def goes_right(self, tree: Tree, node: int) -> _Bits:
+    def _goes_right(self, tree: Tree, node: int) -> _Bits:
         """The rows that a split would send to its right child."""
         feature = tree.feature.item(node)
         right = self._test(feature, tree.right_categories.get(node, tree.threshold.item(node)))
