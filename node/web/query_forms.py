@@ -53,7 +53,7 @@ class Field:
     label: str
     control: Literal["select", "checkboxes", "checkbox", "text", "lines", "percentage"]
     source: Callable[[Plan], Choices] | None = None
-    studies: Collection[Disclosure] = ("guarded", "exact", "private")
+    studies: tuple[Disclosure, ...] = ("guarded", "exact", "private")
     is_advanced: bool = False
     """Whether it is among the further options."""
     is_required: bool = False
