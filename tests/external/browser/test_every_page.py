@@ -35,7 +35,7 @@ async def test_each_kind_of_page_is_accessible_and_fits_the_screen(tmp_path, ope
         for screen, options in SCREENS.items():
             visitor = await open_link(screen, dashboard.links["admin"], **options)
             for page in pages:
-                name = re.sub(r"\W+", "-", ID.sub("", page)).strip("-") or "overview"
+                name = re.sub(r"\W+", "-", ID.sub("id", page)).strip("-") or "overview"
                 await visitor.page.goto(visitor.address + page)
                 try:
                     await visitor.look(name)
