@@ -188,7 +188,6 @@ async def test_the_notice_outlasts_a_restart_and_a_failed_purge_is_reported_and_
 
 
 @pytest.mark.tier("release")
-@pytest.mark.tier("release")
 async def test_pages_announce_a_purge_at_its_date_and_record_it(tmp_path, monkeypatch):
     monkeypatch.setattr(pages, "FRESH_S", 0)
     async with tree_members(tmp_path, 1, 100) as network, dashboard(network.cluster) as (m1, _, browser):
@@ -205,6 +204,7 @@ async def test_pages_announce_a_purge_at_its_date_and_record_it(tmp_path, monkey
         assert (await browser.open(f"/jobs/{id_}"))[0] == 200
 
 
+@pytest.mark.tier("release")
 async def test_a_date_that_the_ledger_would_refuse_is_explained(tmp_path):
     date = day(-1)
     async with tree_members(tmp_path, 1) as network:
