@@ -16,7 +16,7 @@ from node.api import Member, Outcome
 from node.api.reviews.study import study_review
 from node.api.shapes import Study
 from node.api.study.choice import why_unusable
-from node.api.study.refresh import is_behind
+from node.api.study.refresh import needs_refresh
 from node.app.text.member_lists import offline_members
 from node.base.errors import ExplainedError
 from node.base.threads import run_in_thread
@@ -60,7 +60,7 @@ async def study_detail(member: Member, request: Request) -> PageData:
             "amended": await member.studies.get(amends) if amends else None,
             "columns": [] if plan is None else described_columns(plan, translate),
             "kinds": {} if plan is None or why_unusable(study, org) else kinds_of(plan),
-            "has_newer_data": any(map(is_behind, study["sites"].values())),
+            "has_newer_data": needs_refresh(study),
             "people": await people(member, request, study["id"], study["proposer"]),
             "approval": approval,
             "review": review,

@@ -34,7 +34,7 @@ async def refresh(session: Session, study: Study, timeout_s: float) -> Outcome:
     require_accepted(warnings)
     for warning in warnings:
         session.say(warning)
-    if _needs_refresh(current):
+    if needs_refresh(current):
         await _require_members(session, current)
         outcome = await session.submit(studies.CONTRACT, "refresh", studies.Refresh(id_))
     else:
@@ -108,8 +108,8 @@ def _outdated_joins(session: Session, study: StudySummary) -> list[str]:
     return [derivations.warning(data) for data in dict.fromkeys(used) if derivations.is_outdated(data)]
 
 
-def _needs_refresh(study: StudySummary) -> bool:
-    """An owner that approved a refresh with an older version has already decided against its latest one."""
+def needs_refresh(study: StudySummary) -> bool:
+    """Whether an owner has newer data. One that approved a refresh with an older version has decided against it."""
     since_ms = study["proposed_ms"] if study["is_refresh"] else 0
     return any(is_behind(site) and (site["latest_version_ms"] or 0) >= since_ms for site in study["sites"].values())
 
