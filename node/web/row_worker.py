@@ -27,6 +27,7 @@ from node.base.table_formats import plain_suffix, table_kind
 from node.edge.rpc.actor import Actor, acting_as
 from node.learning.spec.job import JobSpec
 from node.tables import file_source, open_rows, parse_read_as
+from node.tables.matching import match_names
 from node.tables.reading import open_raw
 from node.web.i18n import Translations
 
@@ -137,7 +138,7 @@ async def _has_label(member: Member, model: str, data: str, options: Mapping[str
     if spec.loads_data:
         return False  # Only the program knows what its files contain.
     table = await columns(member, data, options.get("read_as", ()))
-    return spec.recipe.label_name in table["names"]
+    return bool(match_names([spec.recipe.label_name], table["names"]))
 
 
 async def _evaluation(member: Member, model: str, data: str, options: Mapping[str, Any]) -> dict[str, Any]:
