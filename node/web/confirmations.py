@@ -9,7 +9,6 @@ the user is asked again. Programs that use the HTTP API are never asked these qu
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,8 +19,10 @@ from node.api.oversight.permit_titles import described_title
 from node.api.oversight.stopping import uses_to_stop
 from node.api.sharing import newest
 from node.api.study.text import WITHOUT_ALLOWED
+from node.app.authoring.files.studyfile import read_study_file
 from node.app.consent.lifecycle.overview import label_of
 from node.app.folder.settings import Folder
+from node.app.operations.statistics import AMENDED_IN_FORM
 from node.app.operations.table import OPERATIONS
 from node.app.text.motions import motion_key, motion_text
 from node.app.text.query_text import query_text
@@ -130,7 +131,7 @@ UNWORDED: Final = ("Go on with this action on {name}?",)
 REPEATED: Final = (
     *("to", "code", "rounds", "participants", "without"),
     *("length", "cpu", "gpu", "memory", "storage", "bandwidth", "why"),
-    *("where", "cohort", "complete", "derive", "levels", "cuts", "time_grids", "ranges", "epsilon", "disclosure"),
+    *AMENDED_IN_FORM,
 )
 """The entries that a question repeats."""
 OPTIONS: Final = {
@@ -353,9 +354,7 @@ async def _file(member: Member, path: str) -> _Subject:
 
 async def _study_file(member: Member, path: str) -> _Subject:
     """No other page shows the terms before they are published. Raises `StudyFileError`."""
-    # The first import takes too long for the event loop.
-    files = await run_in_thread(lambda: import_module("node.app.authoring.files.studyfile"))
-    study = await run_in_thread(lambda: files.read_study_file(Path(path)))
+    study = await run_in_thread(lambda: read_study_file(Path(path)))
     return study.name, {
         "File": Path(path).name,
         "Purpose": study.purpose,

@@ -1,6 +1,5 @@
 """The forms that derive a data set: a join, and a copy with fewer columns."""
 
-import json
 from collections.abc import Sequence
 from typing import Final
 
@@ -12,6 +11,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.vaults import latest_record
 from node.base.messages import Message, recognize
 from node.base.threads import run_in_thread
+from node.base.toml_text import setting
 from node.base.types import OrgId
 from node.web.sessions import may
 
@@ -54,8 +54,7 @@ async def drop_columns(
     columns = await droppable_columns(request, org, table if "/" in table else f"{org}/{table}")
     if columns and set(columns) <= set(omit):
         raise InvalidArgument(Message.of("The copy would have no columns. Keep at least one."))
-    # A list of strings in JSON is also one in TOML.
-    conversions = f"drop = {json.dumps(list(omit), ensure_ascii=False)}"
+    conversions = await run_in_thread(lambda: setting("drop", list(omit)))
     converted = await member.data.convert(table, name=name, conversions=conversions, read_as=read_as, accept=accept)
     assert converted.stored is not None, "a conversion with a name is stored"
     return converted.stored

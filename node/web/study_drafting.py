@@ -14,10 +14,11 @@ from typing import Any, Final
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from node.analytics.spec.plan import Plan, parse_plan
+from node.analytics.spec.plan import COHORTS_MAX, Plan, parse_plan
 from node.api import InvalidArgument, Member, Outcome
 from node.app.authoring.files.about_table import AboutTable
 from node.app.authoring.files.studyfile import StudyFile, study_from, study_text
+from node.app.text.words import word
 from node.base.config_files import parse_toml
 from node.base.errors import ExplainedError
 from node.base.messages import Message, has_code
@@ -190,12 +191,20 @@ def _study(draft: Draft) -> StudyFile:
     if about := {name: terms[name] for name in AboutTable.model_fields if name in terms}:
         document["about"] = about
     study = study_from(document)
-    plan = _without(study.plan, draft.without)
-    for subgroup in terms.get("subgroups", ()):
+    plan = _with_subgroups(_without(study.plan, draft.without), terms.get("subgroups", ()))
+    return study.model_copy(update={"plan": plan})
+
+
+def _with_subgroups(plan: Plan, lines: Sequence[str]) -> Plan:
+    """The plan with a cohort for each line, whose conditions are separated by semicolons."""
+    # A repeated line adds no cohort, so the plan's own limit would not end the loop.
+    if len(lines) > COHORTS_MAX:
+        raise InvalidArgument(Message.of("The field “{field}” is too long.", field=word("Subgroups")))
+    for line in lines:
         # Imported here, in a thread: it loads pyarrow.
         amending = import_module("node.analytics.data.amending")
-        plan = amending.amend(plan, where=[condition.strip() for condition in subgroup.split(";")])
-    return study.model_copy(update={"plan": plan})
+        plan = amending.amend(plan, where=[part.strip() for part in line.split(";") if part.strip()])
+    return plan
 
 
 def _without(plan: Plan, names: Sequence[str]) -> Plan:

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from node.analytics.spec.plan import parse_plan
+from node.analytics.spec.plan import COHORTS_MAX, parse_plan
 from node.api import Member
 from node.app.authoring.files.studyfile import read_study_file
 from node.app.folder.users import Users
@@ -82,7 +82,10 @@ async def test_an_analyst_proposes_the_commands_draft_and_gets_the_commands_resu
 
         await client.studies.refuse(study["id"], "Another one follows.")
         _, fields = await drafted(ann)
-        id_ = await proposed(ann, [*fields, ("without[]", "stage"), ("subgroups[lines]", "age >= 50"), NAME])
+        repeated = [*fields, ("subgroups[lines]", "age >= 50\n" * (COHORTS_MAX + 1))]
+        refusal = (await ann.open((await ann.open("/do/studies.propose_draft", repeated))[1]["Location"]))[2]
+        assert "The field “Subgroups” is too long." in refusal
+        id_ = await proposed(ann, [*fields, ("without[]", "stage"), ("subgroups[lines]", "age >= 50;"), NAME])
         assert "stage" not in str((await client.studies.get(id_))["plan"])
         await client.studies.approve(id_, table)
 
@@ -154,6 +157,7 @@ async def test_an_amendment_adds_a_cohort_and_an_exact_study_has_every_form():
         study = (await net.start()).hex()
         fields = {"study": study, "where[lines]": "age < 40", "cohort": "young", "disclosure": "exact"}
 
+        assert (await admin.open("/do/studies.amend", {**fields, "k": "3"}))[0] == 422, "its question would omit k"
         page = (await admin.confirm("/do/studies.amend", {**fields, "_back": "/studies/{id}"}, **CHINESE))[2]
         amendment = await client.studies.get(re.search("/studies/([0-9a-f]{64})", page)[1])
         await client.studies.approve(amendment["id"], accept_exact=True)

@@ -47,6 +47,11 @@ _AMENDMENTS = {
     "epsilon": float | None,
     "accept": Accept,
 }
+AMENDED_IN_FORM: Final = (
+    *("where", "cohort", "complete", "derive", "levels"),
+    *("cuts", "time_grids", "ranges", "epsilon", "disclosure"),
+)
+"""What the dashboard's form can change. Its confirmation repeats each of these."""
 _DRAFT = {
     **dict.fromkeys(("from_catalog", "unit", "name", "purpose"), Text),
     **dict.fromkeys(("investigator", "contact", "ethics_reference", "description"), Text),
@@ -126,7 +131,7 @@ ROWS: Final = (
         Rule(assigned="study"),
         "ledger",
         Method("Propose a new version of a study.", "Outcome", optional=_AMENDMENTS),
-        form=Form(_STUDY, {name: hint for name, hint in _AMENDMENTS.items() if name not in ("study", "text")}),
+        form=Form(_STUDY, {name: _AMENDMENTS[name] for name in (*AMENDED_IN_FORM, "accept")}),
         commands=("study amend",),
     ),
     Operation(
