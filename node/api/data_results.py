@@ -120,6 +120,8 @@ class RetiredVersion(TypedDict):
     """Whether nothing has replaced it, so that erasing keeps it."""
     holders: list[str]
     """The members that were given its key or a file of the data set, and so may have its rows."""
+    stated_deletion: list[str]
+    """The holders that have signed a statement that they deleted it. Nobody can verify that."""
     replicas: list[str]
     """The members that store an encrypted replica of it."""
 
@@ -231,8 +233,10 @@ def retired_text(retired: RetiredVersion) -> str:
     else:
         state = Message.of("{version} was retired by an opt-out, and is still in your vault.", version=version)
     sentences = [state]
-    if holders := ", ".join(retired["holders"]):
+    if holders := ", ".join(org for org in retired["holders"] if org not in retired["stated_deletion"]):
         sentences.append(Message.of("{orgs} may have a copy.", orgs=holders))
+    if signers := ", ".join(retired["stated_deletion"]):
+        sentences.append(Message.of("{orgs} signed a statement of deletion, which Lepton cannot verify.", orgs=signers))
     if replicas := ", ".join(retired["replicas"]):
         sentences.append(Message.of("Encrypted replicas are at: {orgs}.", orgs=replicas))
     return Message(" ").join(sentences)

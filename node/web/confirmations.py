@@ -66,6 +66,11 @@ _ENDS_ALL_ACCESS: Final = (
     "That member also loses its other grants for the data set, its copies and the data sets derived from it.",
     "This also bars that member from automatic grants of the data set.",
 )
+_VOTED_OUT: Final = (
+    "Once enough members have voted, that member can neither vote nor connect until a motion admits it again. "
+    "Studies of its data need an amendment to go on. It keeps the data, models and results that it has."
+)
+_AGREEMENTS_STAY: Final = "Agreements stay in force, and you can permit new uses."
 _ANY_WORK: Final = "The program may then run here in any job or task, without another review."
 WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "agreements.withdraw": ("End the agreement “{name}” for all parties?", _NOT_RECALLED, _PUBLIC),
@@ -82,13 +87,13 @@ WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "linkages.refuse": ("Refuse the linkage of {name}?", _PUBLIC),
     "linkages.stop": ("Stop the linkage of {name}?", _PUBLIC),
     "network.admit": ("Vote to admit {name}?", _PUBLIC),
-    "network.remove": ("Vote to remove {name} from the network?", _PUBLIC),
+    "network.remove": ("Vote to remove {name} from the network?", _VOTED_OUT, _PUBLIC),
     "network.support": ("Vote in favour of the motion “{name}”?", _PUBLIC),
-    "network.suspend": ("Vote to suspend {name}?", _PUBLIC),
+    "network.suspend": ("Vote to suspend {name}?", _VOTED_OUT, _PUBLIC),
     "network.withdraw": ("Withdraw your vote for the motion “{name}”?", _PUBLIC),
     "permits.accept": ("Let the job “{name}” go on despite the findings on your data?",),
     "permits.stop": ("Stop the permit “{name}”?", "It ends at once. All members can see that."),
-    "permits.stop_data": ("Stop all use of the data set {name}?", _NOT_RECALLED, _PUBLIC),
+    "permits.stop_data": ("Stop all use of the data set {name}?", _AGREEMENTS_STAY, _NOT_RECALLED, _PUBLIC),
     "programs.allow": ("Allow the program of the job “{name}”?", _ANY_WORK),
     "requests.cancel": ("Withdraw the request of {name}?", "If it was granted, the grant ends too.", _PUBLIC),
     "requests.revoke": ("Revoke the grant to {name}?", *_ENDS_ALL_ACCESS, _NOT_RECALLED, _PUBLIC),
@@ -125,6 +130,11 @@ IRREVERSIBLE: Final = (
     "An upgrade cannot be undone. Once the motion passes, a member whose Lepton doesn't support that protocol version "
     "stops until it installs a newer one."
 )
+_MOTION_EFFECTS: Final[Mapping[str, tuple[str, ...]]] = {
+    "remove": (_VOTED_OUT,),
+    "suspend": (_VOTED_OUT,),
+    "upgrade": (IRREVERSIBLE,),
+}
 FETCH_NEWER: Final = ("Fetch the latest version of {name} that your grant covers?", _PUBLIC)
 FETCH_SOURCES: Final = ("Fetch the latest versions of the sources of {name}, and rebuild it?", _PUBLIC)
 UNWORDED: Final = ("Go on with this action on {name}?",)
@@ -178,8 +188,9 @@ async def _current_effects(request: Request, action: str, arguments: Mapping[str
         return _ENDS_ALL_ACCESS
     if action == "permits.stop_data":
         return await _ended_uses(member, arguments["name"])
-    if action == "network.support" and (await member.network.motion(arguments["motion"]))["kind"] == "upgrade":
-        return (IRREVERSIBLE,)
+    if action == "network.support":
+        motion = await member.network.motion(arguments["motion"])
+        return _MOTION_EFFECTS.get(motion["kind"], ())
     if action == "tasks.review":
         # Any open page lists a new result, so the client cannot tell whether this user has read it.
         held = await run_in_thread(TaskStore(Folder(request.app.state.folder).tasks).waiting)

@@ -15,7 +15,7 @@ from starlette.responses import FileResponse, RedirectResponse, Response
 from node.analytics.reports.output import Format, render
 from node.api import InvalidArgument, Member
 from node.base.errors import ExplainedError
-from node.web.history import run_audit
+from node.web.history import audit_filters, run_audit
 from node.web.permissions import require
 
 RESULT_TYPES: dict[Format, str] = {
@@ -101,8 +101,9 @@ async def proof(request: Request) -> Response:
 
 async def audit(request: Request) -> Response:
     """An audit with its proofs: `/history/audit/file`."""
-    subject = {name: request.query_params.get(name, "") for name in ("data", "org", "agreement", "since", "until")}
-    return await audit_file(request, **subject)
+    filters = audit_filters(request)
+    agreement = request.query_params.get("agreement", "")
+    return await audit_file(request, filters["data"], filters["org"], agreement, filters["since"], filters["until"])
 
 
 async def audit_file(

@@ -1,6 +1,7 @@
 """Ledger pages: blocks, transactions and the data access audit."""
 
 import asyncio
+import datetime
 import json
 import sys
 from asyncio.subprocess import PIPE
@@ -18,6 +19,7 @@ from node.api.oversight.audit_wording import failure_word, person_text, status_t
 from node.app.documents.auditfile import closes_rules, own_uses
 from node.app.text.timestamps import iso
 from node.base.environment import child_environment
+from node.base.messages import Message
 from node.web.pages import PageData
 from node.web.permissions import without_paths
 from node.web.permits import without_options
@@ -62,11 +64,11 @@ async def transaction(member: Member, request: Request) -> PageData:
 
 async def audit(member: Member, request: Request) -> PageData:
     """The page `/history/audit`: the trail for those who may see it, and the ledger's report on a subject."""
-    filters = _filters(request)
     trail = None
     report = None
     error = ""
     try:
+        filters = audit_filters(request)
         if may(request, "audit.trail"):
             async with request.app.state.exports:
                 trail = await member.audit.trail(last=ENTRIES_SHOWN, **filters)
@@ -74,7 +76,7 @@ async def audit(member: Member, request: Request) -> PageData:
     except InvalidArgument as invalid:
         error = without_paths(request, str(invalid))
     facts = {
-        "filters": filters,
+        "filters": _entered(request),
         "error": error,
         "trail": trail,
         "audit": report,
@@ -106,7 +108,7 @@ async def _ledger_report(
 
 async def trail_file(request: Request) -> Response:
     """All matching entries of the audit trail: `/history/audit/trail.csv`."""
-    return await trail_csv(request, _filters(request))
+    return await trail_csv(request, audit_filters(request))
 
 
 async def trail_csv(request: Request, filters: Mapping[str, str]) -> Response:
@@ -139,5 +141,29 @@ async def run_audit(request: Request, subject: Mapping[str, str], *options: str)
     return out
 
 
-def _filters(request: Request) -> dict[str, str]:
+def audit_filters(request: Request) -> dict[str, str]:
+    """The form's filters for the client. The form includes its last day, but the client excludes a period's end.
+
+    Raises `InvalidArgument` if the days are in the wrong order.
+    """
+    filters = _entered(request)
+    last = _day(filters["until"])
+    if last is None:
+        return filters
+    first = _day(filters["since"])
+    if first is not None and last < first:
+        raise InvalidArgument(Message.of("The period is empty, because its last day is before its first."))
+    if last == datetime.date.max:
+        return {**filters, "until": ""}
+    return {**filters, "until": (last + datetime.timedelta(days=1)).isoformat()}
+
+
+def _day(text: str) -> datetime.date | None:
+    try:
+        return datetime.date.fromisoformat(text)
+    except ValueError:
+        return None
+
+
+def _entered(request: Request) -> dict[str, str]:
     return {name: request.query_params.get(name, "").strip() for name in ("data", "org", "person", "since", "until")}

@@ -11,6 +11,9 @@ from node.api.oversight.audit_wording import person_text
 from node.api.oversight.permit_text import expiry_text, limits_text
 from node.api.permit_shapes import PermitSummary
 from node.app.consent.kinds.registry import KINDS
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import stored_versions
+from node.base.threads import run_in_thread
 from node.web.pages import PageData
 from node.web.permissions import require_role
 from node.web.sessions import may
@@ -43,6 +46,7 @@ async def permits(member: Member, request: Request) -> PageData:
     facts = {
         "confirmable": [kind.name.lower() for kind, rules in KINDS.items() if is_admin or not rules.needs_admin],
         "permits": [permit for permit in listed if _matches(permit, filters)],
+        "own_data": await run_in_thread(lambda: _own_data(member)),
         "unfiltered": listed,
         "filters": filters,
         "details": details,
@@ -61,6 +65,16 @@ def without_options(label: str, text: str) -> str:
     if label in _WITH_OPTIONS and _DASHES.search(text):
         return _DASHES.sub("", text)
     return text
+
+
+def _own_data(member: Member) -> list[str]:
+    """The member's data sets in its vault, as `owner/name`. Blocks."""
+    org = member._session.settings.org_id
+    try:
+        stored = stored_versions(Folder(member._session.folder), org)
+    except OSError:
+        return []  # Permits can be stopped without the vault.
+    return [f"{org}/{name}" for name, numbers in stored.items() if numbers]
 
 
 def _matches(permit: PermitSummary, filters: Mapping[str, str]) -> bool:

@@ -148,7 +148,7 @@ async def test_ending_access_includes_descendants(tmp_path, way):
         result = await command(cluster, *stop)
 
         assert result.exit_code == 0, result.output
-        assert f"Also stopped grant {same.hex()[:8]} on m1/cohort" in result.output
+        assert f"Stopped grant {same.hex()[:8]} on m1/cohort" in result.output
         await cluster.until(lambda: not is_granted(cluster, same))
         assert is_granted(cluster, other)
         assert other.hex()[:12] in result.output
@@ -163,7 +163,7 @@ async def test_dashboard_revocation_includes_descendants(tmp_path):
             form = {"request": source.hex(), "why": "ended"}
             _, _, page = await browser.confirm("/do/requests.revoke", form)
 
-        assert f"Also stopped grant {derived.hex()[:8]}" in page
+        assert f"Stopped grant {derived.hex()[:8]}" in page
         await cluster.until(lambda: not is_granted(cluster, derived))
 
 

@@ -31,6 +31,8 @@ async def test_a_member_that_was_voted_out_is_told_so(motion, words):
     async with Cluster(4, network="memory") as cluster, dashboard(cluster, org="m4") as (m4, _, browser):
         await vote(cluster, motion("m4"), "m1", "m2")
         status, _, during = await browser.open("/members")
+        (open_motion,) = (await m4.client.network.members())["motions"]
+        question = (await browser.open("/do/network.support", {"motion": open_motion["id"]}))[2]
 
         await vote(cluster, motion("m4"), "m3")
         await cluster.until(lambda: not m4.up.transport.connected())
@@ -39,6 +41,7 @@ async def test_a_member_that_was_voted_out_is_told_so(motion, words):
 
     assert status == 200
     assert "2 of 3 votes" in during
+    assert "can neither vote nor connect" in question
     for text in (overview, printed):
         assert words in text
         assert "No quorum" not in text

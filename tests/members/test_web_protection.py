@@ -104,7 +104,7 @@ async def test_a_wrong_audit_filter_is_explained_on_its_form_and_permits_are_fil
             (admin, "person=nobody", "no person nobody"),
             (admin, "since=2027-02-30", "is not a date"),
             (viewer, "data=persns", "no data set m1/persns"),
-            (viewer, "data=persons&since=2027-01-02&until=2027-01-01", "the period is empty"),
+            (viewer, "data=persons&since=2027-01-02&until=2027-01-01", "The period is empty"),
         ):
             assert error in await read(browser, f"/history/audit?{query}")
             page = (await browser.open(f"/history/audit?{query}"))[2]
@@ -195,7 +195,14 @@ async def test_an_opt_out_from_a_shared_match_shows_everywhere_until_it_is_erase
         matched = await bank.data.lineage("matched")
         (source,) = matched["sources"]
         assert (matched["version"], source["version"], source["replaced_by"]) == (2, 1, 2)
-        retired = {"version": 1, "is_stored": True, "is_paused": False, "holders": [INSURER], "replicas": []}
+        retired = {
+            "version": 1,
+            "is_stored": True,
+            "is_paused": False,
+            "holders": [INSURER],
+            "stated_deletion": [],
+            "replicas": [],
+        }
         assert matched["retired"] == [retired]
         assert (await bank.data.lineage("matched", version=1))["sources"][0]["is_retired"]
         assert retired_text(retired) in await read(admin, "/data/lineage?data=customers")
@@ -216,6 +223,28 @@ async def test_an_opt_out_from_a_shared_match_shows_everywhere_until_it_is_erase
         assert [item["kind"] for item in await bank.inbox()] == ["version"]
         assert (await bank.data.lineage("customers"))["is_stored"]
         await submit(admin, "permits.confirm", {"permit": granted.hex(), "accept[]": "shows-who-left"})
+
+
+@pytest.mark.tier("release")
+async def test_a_source_is_stopped_through_its_join_and_the_lineage_shows_the_deletion(tmp_path, monkeypatch):
+    async with joined(tmp_path, 2) as (cluster, member), dashboard(cluster) as (m1, _, admin):
+        share_held_keys(monkeypatch, m1)
+        granted = await grant(cluster, "m1/cohort", "m2", Operation.DOWNLOAD)
+        await fetched(cluster["m2"], "m1/cohort")
+        await member.data.exclude("persons", column="id", ids=[3])
+        assert "m2 may have a copy" in await read(admin, "/data/lineage?data=cohort")
+        choices = re.search(r'id="stopped-data".*?</select>', (await admin.open("/permits"))[2])[0]
+        assert "m1/persons" in choices
+
+        await submit(admin, "permits.stop_data", {"name": "m1/persons", "why": "over"})
+        await cluster.until_height(m1.height)
+        async with owner(cluster["m2"]) as recipient:
+            await recipient.data.remove("m1/cohort")
+        await cluster.until(lambda: access.deletion(m1.up.store.state, granted))
+
+        page = await read(admin, "/data/lineage?data=cohort")
+        assert "m2 signed a statement of deletion" in page
+        assert "may have a copy" not in page
 
 
 @pytest.mark.tier("release")
@@ -426,9 +455,13 @@ async def test_the_audit_page_shows_a_period_of_several_days_with_all_times_in_u
             at_ms = parse_moment(f"2020-03-{moment}")
             AuditTrail(m1.folder).record("data-exported", actor=None, data="m1/rows", at_ms=at_ms)
 
-        period = await read(admin, "/history/audit?data=rows&since=2020-03-02&until=2020-03-04")
+        period = await read(admin, "/history/audit?data=rows&since=2020-03-02&until=2020-03-03")
+        file = (await admin.open("/history/audit/trail.csv?data=rows&since=2020-03-02&until=2020-03-03"))[2]
+        day = await read(admin, "/history/audit?data=rows&since=2020-03-03&until=2020-03-03")
         whole = (await admin.open("/history/audit?data=rows"))[2]
 
     assert re.findall(r"2020-03-(\d\d [\d:]+)", period) == ["03 23:59:59", "02 00:00:00"]
+    assert sorted(re.findall(r"2020-03-(\d\d)T", file)) == ["02", "03"]
+    assert re.findall(r"2020-03-(\d\d [\d:]+)", day) == ["03 23:59:59"]
     assert "sharing.register" in whole
     assert "<time" not in whole, "a script would show it in the reader's zone"

@@ -7,7 +7,7 @@ from node.app.consent.datasets.lineage import retiring_data_set
 from node.app.consent.datasets.replaced import paused_versions
 from node.app.consent.datasets.whereabouts import file_holders, whereabouts
 from node.app.consent.entries.shown import Shown
-from node.app.consent.lifecycle.key_holders import version_holders
+from node.app.consent.lifecycle.key_holders import stated_deletions, version_holders
 from node.app.consent.lifecycle.overview import MALFORMED
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import records_of
@@ -33,13 +33,15 @@ def retired_of(folder: Folder, shown: Shown, data: str) -> list[RetiredVersion]:
     retired = []
     for root in roots:
         numbers = _ledger_numbers(shown, data, root)
-        holders = file_holders(shown, data).union(*(keys.get((data, number), ()) for number in numbers))
+        with_file = file_holders(shown, data)
+        holders = with_file.union(*(keys.get((data, number), ()) for number in numbers))
         retired.append(
             RetiredVersion(
                 version=stored.get(root) or min(numbers, default=None),
                 is_stored=root in stored,
                 is_paused=root in paused,
                 holders=sorted(holders),
+                stated_deletion=sorted(stated_deletions(shown, data, numbers).difference(with_file)),
                 replicas=sorted({replica.holder for replica in replicas if replica.root == root}),
             )
         )

@@ -101,7 +101,7 @@ def further_stops(journal: Journal, permits: Collection[Permit]) -> Iterator[str
         if permit.name.kind is not Kind.AUTOMATIC:
             yield Message.note(
                 "derived-stopped",
-                "Also stopped {permit} on {data}.",
+                "Stopped {permit} on {data}.",
                 permit=label_of(permit.name),
                 data=data or Message.of("a copy"),
             )

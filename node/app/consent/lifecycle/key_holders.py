@@ -1,16 +1,25 @@
 """Which members have a key of this member's data sets. The ledger can add names, but hide none."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.overview import MALFORMED
-from node.base.types import OrgId, data_owner
+from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Name, Release
 from node.core.permits.slots import DownloadSlot
 from node.ledger.contracts import access
 from node.ledger.contracts.contract import view
+
+
+@dataclass(frozen=True, slots=True)
+class _GivenKey:
+    data: str
+    version: int
+    org: OrgId
+    grant: Digest
 
 
 def key_holders(shown: Shown) -> dict[str, set[OrgId]]:
@@ -24,14 +33,29 @@ def key_holders(shown: Shown) -> dict[str, set[OrgId]]:
 def version_holders(shown: Shown) -> dict[tuple[str, int], set[OrgId]]:
     """The same for each version, by its data set and its number on the ledger."""
     holders = defaultdict[tuple[str, int], set[OrgId]](set)
+    for key in _given_keys(shown):
+        holders[key.data, key.version].add(key.org)
+    return dict(holders)
+
+
+def stated_deletions(shown: Shown, data: str, versions: Collection[int]) -> set[OrgId]:
+    """The holders of these versions that have stated a deletion for every grant under which they got one."""
+    keys = [key for key in _given_keys(shown) if key.data == data and key.version in versions]
+    with suppress(*MALFORMED):
+        silent = {key.org for key in keys if access.deletion(shown.state, key.grant) is None}
+        return {key.org for key in keys} - silent
+    return set()
+
+
+def _given_keys(shown: Shown) -> Iterator[_GivenKey]:
     for grant in shown.journal.permits(Kind.GRANT, stopped=True):
         for release in shown.journal.releases(grant.name):
             if (slot := DownloadSlot.parse(release.slot)) is not None:
-                holders[grant.data[0], slot.version].update(grant.orgs)
+                id_ = Digest(bytes.fromhex(grant.name.id))
+                yield from (_GivenKey(grant.data[0], slot.version, org, id_) for org in grant.orgs)
     with suppress(*MALFORMED):
         for basis, version in _unrecorded_keys(shown):
-            holders[basis.data, version].add(basis.recipient)
-    return dict(holders)
+            yield _GivenKey(basis.data, version, basis.recipient, basis.id)
 
 
 def missed_keys(shown: Shown) -> Iterator[Release]:
