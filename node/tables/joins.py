@@ -88,7 +88,9 @@ def read_side(source: TableSource, name: str, key: str, read_as: ReadAs) -> Side
     ids = id_column(source, key, read_as)
     side = _read(source, name, key, ids, read_as)
     if len(ids) != side.table.num_rows:
-        raise TableError(f"cannot tell which lines of {name} are rows. Remove its totals and footnotes")
+        raise TableError(
+            Message.of("cannot tell which lines of {name} are rows. Remove its totals and footnotes", name=name)
+        )
     return _with_ids_of_records(side, source, read_as)
 
 
@@ -128,12 +130,23 @@ def join(first: Side, second: Side, choice: Choice | None = None, *, is_left: bo
     repeated = [np.count_nonzero(is_shared & (_sizes(own, count) > 1)) for own in groups]
     if all(repeated):
         raise TableError(
-            f"the join is many-to-many: {repeated[0]:,} of the ids repeat in {first.name}, and {repeated[1]:,} in "
-            f"{second.name}. Keep one row for each id with --first COLUMN or --last COLUMN, or remove the duplicates"
+            Message.error(
+                "join-many-to-many",
+                "the join is many-to-many: {count:,} of the ids repeat in {name}, and {other_count:,} in {other}. "
+                "Keep one row for each id with {--first COLUMN} or {--last COLUMN}, or remove the duplicates",
+                count=int(repeated[0]),
+                name=first.name,
+                other_count=int(repeated[1]),
+                other=second.name,
+            )
         )
     first_rows, second_rows = _pairs(first, groups[0], groups[1], is_left=is_left)
     if not len(first_rows):
-        raise TableError("no matching row has a value in the column of --first or --last: choose another")
+        raise TableError(
+            Message.error(
+                "join-no-values", "no matching row has a value in the column of {--first} or {--last}: choose another"
+            )
+        )
     names = _names(first, second, notes)
     columns = {name: first.take(name, first_rows) for name in first.table.column_names}
     columns |= {new: second.take(name, second_rows) for name, new in names[1].items() if name != second.key}
@@ -173,8 +186,12 @@ def _with_ids_of_records(side: Side, source: TableSource, read_as: ReadAs) -> Si
         return side
     if keys.record is None:
         raise TableError(
-            f"{side.name} is a REDCap export with rows that have no {side.key}, and only the record id can tell whose "
-            "they are. Export that too, and name its column record_id"
+            Message.of(
+                "{name} is a REDCap export with rows that have no {column}, and only the record id can tell whose "
+                "they are. Export that too, and name its column record_id",
+                name=side.name,
+                column=side.key,
+            )
         )
     # A record's id may be in a row that was not chosen.
     every_row = replace(read_as, form=None, event=None)
@@ -184,7 +201,11 @@ def _with_ids_of_records(side: Side, source: TableSource, read_as: ReadAs) -> Si
     for record, id_ in zip(row_ids(source, keys.record, read_as), side.ids.to_pylist(), strict=True):
         if id_ is None and len(known[record]) > 1:
             raise TableError(
-                f"{side.name} has a row without {side.key} whose REDCap record has several: correct that record's ids"
+                Message.of(
+                    "{name} has a row without {column} whose REDCap record has several: correct that record's ids",
+                    name=side.name,
+                    column=side.key,
+                )
             )
         ids.append(id_ or min(known[record], default=None))
     filled = side.ids.null_count - ids.count(None)
@@ -273,14 +294,27 @@ def _sides_to_reduce(sides: Sequence[Side], groups: Sequence[_Groups], choice: C
     """The tables that have the column and repeated ids."""
     having = [at for at, side in enumerate(sides) if match_names([choice.column], side.table.column_names)]
     if not having:
-        raise TableError(f"neither table has a column {choice.column}: name the one with the visits' dates or numbers")
+        raise TableError(
+            Message.error(
+                "join-no-column",
+                "neither table has a column {column}: name the one with the visits' dates or numbers",
+                column=choice.column,
+            )
+        )
     repeating = [at for at, own in enumerate(groups) if (_sizes(own) > 1).any()]
     if not repeating:
         return having[-1:]
     reduced = [at for at in repeating if at in having]
     for name in (sides[at].name for at in repeating if at not in having):
         if not reduced:
-            raise TableError(f"the ids repeat in {name}, which has no column {choice.column}: name one of its columns")
+            raise TableError(
+                Message.error(
+                    "join-other-column",
+                    "the ids repeat in {name}, which has no column {column}: name one of its columns",
+                    name=name,
+                    column=choice.column,
+                )
+            )
         notes.append(
             Message.finding(
                 "join-adjusted",
@@ -297,7 +331,14 @@ def _choose(side: Side, groups: _Groups, choice: Choice, notes: list[str], *, ke
     name = next(iter(match_names([choice.column], side.table.column_names)))
     cells = plain(side.table[name].combine_chunks())
     if not any(is_type(cells.type) for is_type in _ORDERED):
-        raise TableError(f"column {name} of {side.name} has text, which has no order: name one with dates or numbers")
+        raise TableError(
+            Message.error(
+                "join-unordered",
+                "column {column} of {name} has text, which has no order: name one with dates or numbers",
+                column=name,
+                name=side.name,
+            )
+        )
     rows = np.flatnonzero(groups != _NO_ID)
     is_missing = pc.is_null(cells, nan_is_null=True).to_numpy(zero_copy_only=False)
     ranks = np.where(is_missing, 0, pc.rank(cells, tiebreaker="dense").to_numpy().astype(np.int64))
@@ -313,7 +354,7 @@ def _choose(side: Side, groups: _Groups, choice: Choice, notes: list[str], *, ke
     is_as_good = ~is_missing & (ranks == best_ranks[groups])
     ties = np.count_nonzero(_sizes(groups[is_as_good]) > 1)
     undated = np.count_nonzero(is_missing[rows])
-    which = "last" if choice.is_last else "first"
+    which = Message.of("last") if choice.is_last else Message.of("first")
     if undated:
         lost = len(best) - len(kept)
         notes.append(
@@ -350,7 +391,12 @@ def _names(first: Side, second: Side, notes: list[str]) -> tuple[dict[str, str],
                 new += f"_{second.name.rpartition('/')[2]}"
             taken.append(new)
         names[name] = new
-    if renamed := [f"{name} is {new}" for name, new in names.items() if new != name and name != second.key]:
+    renamed = [
+        Message.of("{column} is {new_name}", column=name, new_name=new)
+        for name, new in names.items()
+        if name not in (new, second.key)
+    ]
+    if renamed:
         notes.append(
             Message.finding(
                 "join-adjusted",

@@ -83,7 +83,7 @@ class _ConfirmedStats(Stats):
         """The id of the query that it has submitted."""
 
     async def _submit(self, study: Study, analysis: Analysis, call: studies.Ask) -> str:
-        self._session.confirm(await run_in_thread(lambda: _question(study, analysis)))
+        self._session.ask(await run_in_thread(lambda: _question(study, analysis)))
         self.asked = await super()._submit(study, analysis, call)
         return self.asked
 

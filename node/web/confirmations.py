@@ -156,7 +156,10 @@ _Subject = tuple[str, Mapping[str, str]]
 
 @dataclass(frozen=True, slots=True)
 class Confirmation(Question):
-    """A question of the dashboard itself. Its `rows` describe the object, and are not what gets published."""
+    """A question of the dashboard itself. Its `rows` describe the object, and are not what gets published.
+
+    Pass it to `Session.ask`. It has no parties, so `Session.confirm` would say that no other member takes part.
+    """
 
 
 async def confirmation(request: Request, action: str, arguments: Mapping[str, Any]) -> Confirmation | None:

@@ -1,7 +1,6 @@
 """The forms that derive a data set: a join, and a copy with fewer columns."""
 
 from collections.abc import Sequence
-from typing import Final
 
 from starlette.requests import Request
 
@@ -9,26 +8,11 @@ from node.api import InvalidArgument, Member
 from node.api.data_results import Joined
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import latest_record
-from node.base.messages import Message, recognize
+from node.base.messages import Message
 from node.base.threads import run_in_thread
 from node.base.toml_text import setting
 from node.base.types import OrgId
 from node.web.sessions import may
-
-JOIN_ERRORS: Final = {
-    "join-many-to-many": "the join is many-to-many: {count} of the ids repeat in {name}, and {other_count} in "
-    "{other}. Keep one row for each id with --first COLUMN or --last COLUMN, or remove the duplicates",
-    "join-no-values": "no matching row has a value in the column of --first or --last: choose another",
-    "join-no-column": "neither table has a column {column}: name the one with the visits' dates or numbers",
-    "join-other-column": "the ids repeat in {name}, which has no column {column}: name one of its columns",
-    "join-unordered": "column {column} of {name} has text, which has no order: name one with dates or numbers",
-}
-"""The plain errors of `node.tables.joins`, by the code of their entry in the catalogues."""
-
-
-def join_error(text: str) -> str:
-    """The same text, as a message that a page can translate."""
-    return recognize(text, JOIN_ERRORS)
 
 
 async def droppable_columns(request: Request, org: str, data: str) -> list[str]:

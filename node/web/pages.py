@@ -42,7 +42,7 @@ from node.ledger.contracts.contract import is_text
 from node.ledger.messages import refusal_message
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
 from node.web.permissions import Forbidden, User, roles_for, without_paths
-from node.web.remedies import controls_for, places_for
+from node.web.remedies import ENCODINGS, controls_for, places_for
 from node.web.sessions import is_api, may, user_of
 from node.web.study_endings import ending, with_page_advice
 
@@ -120,7 +120,7 @@ class Pages:
         self._templates.globals.update(exact_risks=EXACT_RISKS, without_exact=WITHOUT_EXACT)
         self._templates.globals.update(refusal_message=refusal_message)
         self._templates.globals.update(private_limits=PRIVATE_LIMITS, without_private=WITHOUT_PRIVATE)
-        self._templates.globals.update(roles_for=roles_for, places_for=places_for)
+        self._templates.globals.update(roles_for=roles_for, places_for=places_for, encodings=ENCODINGS)
         self._templates.tests.update(stuck=is_stuck, warning=is_warning)
         self._templates.tests.update(destructive=_is_destructive)
         self._templates.filters.update(

@@ -22,6 +22,14 @@ READING_LABELS: Final = {
     "drop_undeclared": "Leave out the rows with an unexpected value in column {column}.",
     "read_as": "Read the file as: {column}",
 }
+ENCODINGS: Final = {
+    "gb18030": "Simplified Chinese (GBK, GB18030)",
+    "cp950": "Traditional Chinese (Big5)",
+    "cp1252": "Western European (cp1252)",
+    "cp1250": "Central European (cp1250)",
+    "utf-16": "UTF-16",
+}
+"""What a page calls the text encodings that it offers."""
 LABELS: Final = {
     **READING_LABELS,
     "accept": "I have read the finding {column}, and accept it.",
@@ -89,7 +97,13 @@ class Control(NamedTuple):
         """An English format string, filled in from `column` and `value`."""
         if self.argument == "accept" and self.text in ACCEPTANCES:
             return ACCEPTANCES[self.text]
-        return FLAG_LABELS.get(self.argument) or LABELS[self.argument]
+        return ENCODINGS.get(self.encoding) or FLAG_LABELS.get(self.argument) or LABELS[self.argument]
+
+    @property
+    def encoding(self) -> str:
+        """The text encoding that it chooses, if any. A file has only one."""
+        setting, _, value = self.text.partition("=")
+        return value if (self.argument, setting) == ("read_as", "encoding") else ""
 
     @property
     def field(self) -> str:

@@ -18,7 +18,6 @@ from node.app.operations.table import OPERATIONS
 from node.base.messages import Message
 from node.edge.rpc import AWAITS_SECOND, PENDING, DaemonRefused, Outcome
 from node.web.confirmations import Confirmation
-from node.web.deriving import join_error
 from node.web.dispatch import Unconfirmed, digest_of, review_without_paths
 from node.web.fields import BACK, ORIGIN, SEEN, Fields
 from node.web.opt_outs import exclusion_outcome
@@ -110,8 +109,6 @@ def failure_page(form: Submission, error: Exception) -> PageData:
     if isinstance(error, DoesNotFit):
         remarks += map(_violation, error.checked.fit.examples[:VIOLATIONS_MAX])
     why = without_paths(form.request, str(error))
-    if form.action == "data.join":
-        why = join_error(why)
     facts = {"why": why, "remarks": remarks, "origin": form.origin}
     if remedies := controls_for(why, form.action):
         # The next attempt asks again only if the remedies change the question.

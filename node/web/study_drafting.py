@@ -104,7 +104,7 @@ async def propose(request: Request, member: Member, draft: str, **form: Any) -> 
         with staged_text("study.toml", text) as file:
             question = await confirmation(request, "studies.propose", {"file": file})
             assert question is not None, "`WORDS` has it"
-            member._session.confirm(question)
+            member._session.ask(question)
             return await member.studies.propose(file, accept=form.get("accept", ()))
 
 

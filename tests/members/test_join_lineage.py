@@ -274,7 +274,7 @@ async def test_command_and_dashboard_draw_a_join_of_fetched_data(add, tmp_path, 
         assert "is not in your vault" in (await auditor.open("/data/lineage?data=../x"))[2]
 
         assert "lepton data rebuild unlisted" in await printed_by(m1, "status")
-        assert "The join unlisted is out of date" in (await admin.open("/"))[2]
+        assert "The derived data set unlisted is out of date" in (await admin.open("/"))[2]
         assert "unlisted" not in (await analyst.open("/"))[2]
 
         await confirmed(admin, "data.rebuild", {"names": "m1/unlisted"})

@@ -426,12 +426,15 @@ async def test_a_join_and_a_copy_with_fewer_columns_are_made_in_forms(tmp_path, 
             ("neither table has a column", {"last": "date"}),
             ("Keep the earliest row by", {"first": "day", "last": "day"}),
             ("two different", {"right": "wards"}),
+            ("Choose another name", {"name": "labs"}),
             ("check the columns of the join", {"on": "ward=chol"}),
         ):
             assert_chinese((await admin.open("/do/data.join", fields | entries, **CHINESE))[2])
             page = visible((await admin.open("/do/data.join", fields | entries))[2])
             assert (error in page, "--" in page) == (True, False), page
 
+        question = (await admin.open("/do/data.join", fields | {"last": "seen", "how": "left"}))[2]
+        assert "Rows derived from the sources: 4." in question
         joining = await submit(admin, "data.join", fields | {"last": "seen", "how": "left"})
         copying = await submit(admin, "data.drop_columns", {"table": "m1/both", "name": "few", "omit[]": "ward"})
         await member.data.exclude("wards", column="id", ids=[2])

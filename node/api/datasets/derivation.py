@@ -21,7 +21,7 @@ from node.app.folder.stored_ledger import stored_ledger
 from node.base.messages import Message
 from node.core.permits.lineage import Ancestor, Derivation, Step
 from node.edge.rpc import Outcome
-from node.edge.vault import Content, DuplicateVersion, SourceRefused, Vault, Version
+from node.edge.vault import Content, DuplicateVersion, SourceRefused, Stream, Vault, Version
 from node.tables.parquet import schema_and_rows
 
 
@@ -45,7 +45,7 @@ def deriving(session: Session, vault: Vault, sources: Sequence[str], name: str) 
 async def add_derived(
     session: Session,
     vault: Vault,
-    content: Content,
+    content: Stream,
     new: NewVersion,
     step: Step,
     ancestors: Sequence[Ancestor],
@@ -90,10 +90,19 @@ async def add_derived(
             )
         )
     new = replace(new, schema=schema.reference)
+    summary = [Message.of("Rows derived from the sources: {count:,}.", count=content.row_count)]
     try:
         # With an origin, only the latest version counts as a duplicate, so a join can return to earlier rows.
         version = await store_version(
-            session, vault, content, new, no_progress, b"", record_sources=recording, is_published=is_shareable
+            session,
+            vault,
+            content,
+            new,
+            no_progress,
+            b"",
+            record_sources=recording,
+            is_published=is_shareable,
+            notes=summary,
         )
     except DuplicateVersion as duplicate:
         version = vault.records.version(new.name, duplicate.version)

@@ -39,9 +39,7 @@ def sheet_content(path: Path, name: str, read_as: Sequence[str]) -> tuple[Stream
         raise SourceRefused(Message.of("{file} has a header but no rows", file=path))
     # The same rows must give the same bytes, however they were batched, so that a repetition adds no version.
     table = with_lossless_types(cells, types, has_zones=True)
-    content = replace(
-        as_parquet(table, name), original=identity_of(path), has_inferred_types=True, row_count=rows.count
-    )
+    content = replace(as_parquet(table, name), original=identity_of(path), has_inferred_types=True)
     if source.kind != "xlsx":
         return content, (
             *rows.notes,

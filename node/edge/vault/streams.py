@@ -51,7 +51,7 @@ class Stream:
     encoding: str = ""
     """Likewise."""
     row_count: int | None = None
-    """How many rows were read from the file that it was converted from."""
+    """How many rows were read from the file that it was converted from, or derived from its sources."""
 
     @property
     def files(self) -> tuple[SourceFile, ...]:

@@ -24,10 +24,11 @@ from node.base.findings.declaration import Outcome
 from node.base.messages import Message, recognize, without_label
 from node.engine.training.activities import ACTIVITIES
 from node.learning.evaluation.reports import RULE_TITLES
+from node.ledger.contracts import schemas
 from node.ledger.messages.endings import JOB_DEPARTURES, JOB_ENDINGS, UNEXPLAINED_LEAVE
-from node.tables import PersonColumn
+from node.tables import PersonColumn, TableError, file_source, parse_read_as
+from node.tables.joins import Choice, join, read_side
 from node.web import charts, connection_failures, outcomes, query_forms, remedies, sign_in
-from node.web.deriving import JOIN_ERRORS
 from node.web.i18n import CATALOGUES, LANGUAGES, Translations, catalogue
 from node.web.query_advice import ADVICE
 from tests.tools import inbox_items
@@ -56,11 +57,10 @@ NOT_ON_PAGES = (
     *("app/authoring/drafts/script", "app/authoring/drafts/variables.py"),
 )
 """Only a terminal or a program gets the findings of these files, so they need no translation."""
-RECOGNIZED = JOIN_ERRORS | ACTIVITIES | JOB_ENDINGS | JOB_DEPARTURES
+RECOGNIZED = ACTIVITIES | JOB_ENDINGS | JOB_DEPARTURES
 STORED = dict(ChainMap(AUDIT_TEXTS, *PERMIT_TITLES.values()))
 """The templates of texts in the journal and the audit trail."""
 MESSAGE_SOURCES = (
-    "tables/joins.py",
     *(
         "engine/training/**/*.py",
         "engine/exchange/*.py",
@@ -79,6 +79,7 @@ def english():
         title for title, _ in charts.METRICS.values()
     }
     texts |= {*METRIC_TITLES.values(), *RULE_TITLES.values()}
+    texts |= {*remedies.ENCODINGS.values(), *schemas.TYPES}
     texts |= {*remedies.FLAG_LABELS.values(), *remedies.FIELD_NAMES.values()}
     texts |= {*remedies.ACCEPTANCES.values(), *query_forms.TITLES.values(), *query_forms.FAMILY_NAMES.values()}
     fields = (*query_forms.FIELDS.values(), *query_forms.OWN_FIELDS.values())
@@ -217,6 +218,40 @@ def test_warnings_about_repeating_ids_keep_no_english_fragment():
         chinese = Translations("zh").message(warning)
         assert "mrn 列的 480 行中只有 120 个" in chinese
         assert not re.search("column|persons|rows", chinese)
+
+
+@pytest.mark.parametrize(
+    ("labs", "choice"),
+    [
+        ("号,日,值\n1,1,5\n1,1,6\n", Choice("日", is_last=True)),
+        ("号,日,值\n1,1,5\n1,1,6\n", Choice("日", is_last=False)),
+        ("号,日\n1,1\n1,2\n", None),
+        ("号,日\n1,1\n1,2\n", Choice("周", is_last=True)),
+        ("号,周\n1,1\n", Choice("周", is_last=True)),
+        ("号,周\n1,甲\n1,乙\n", Choice("周", is_last=True)),
+        ("号,周\n1,\n1,\n2,3\n", Choice("周", is_last=True)),
+    ],
+)
+def test_the_notes_and_errors_of_a_join_keep_no_english_word(tmp_path, labs, choice):
+    sides = []
+    for name, text in (("患者", "号,日\n1,1\n1,2\n"), ("检验", labs)):
+        (tmp_path / "rows.csv").write_text(text, "utf-8")
+        sides.append(read_side(file_source(tmp_path / "rows.csv"), name, "号", parse_read_as(())))
+
+    try:
+        messages = join(*sides, choice).notes
+    except TableError as error:
+        messages = [str(error)]
+
+    assert messages
+    assert re.findall("[A-Za-z]+", "".join(map(Translations("zh").message, messages))) == []
+
+
+def test_an_offered_encoding_has_its_name():
+    (control,) = remedies.controls_for(Message.of("{--read-as encoding=gb18030}"), "data.add")
+
+    assert control.encoding == "gb18030"
+    assert "简体中文" in Translations("zh")(control.label)
 
 
 def test_plain_text_unknown_codes_and_incomplete_messages_stay_in_english():

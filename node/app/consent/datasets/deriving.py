@@ -14,6 +14,7 @@ from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
+from node.base.messages import Message
 from node.base.types import OrgId
 from node.core.permits.lineage import Ancestor, KeptColumn
 from node.edge.vault import Column, SourceRefused, Stream, Vault, Version
@@ -64,7 +65,14 @@ def as_parquet(table: Any, name: str) -> Stream:
     content = file.getvalue()
     types = open_rows(TableSource(name, "parquet", len(content), lambda: io.BytesIO(content))).types
     columns = tuple(Column(*pair) for pair in types.items())
-    return Stream(f"{name}.parquet", "parquet", columns, len(content), lambda at, count: content[at : at + count])
+    return Stream(
+        f"{name}.parquet",
+        "parquet",
+        columns,
+        len(content),
+        lambda at, count: content[at : at + count],
+        row_count=table.num_rows,
+    )
 
 
 def _require_permitted(folder: Folder, org: OrgId, vault: Vault, ancestors: Sequence[Ancestor]) -> None:
@@ -78,18 +86,26 @@ def _require_permitted(folder: Folder, org: OrgId, vault: Vault, ancestors: Sequ
                     raise SourceRefused(status.reason)
             if statuses.has_budget(ancestor.data):
                 raise SourceRefused(
-                    f"{ancestor.data} has a privacy budget, which a data set with its rows would bypass. Combine the "
-                    "tables before you add them, and set the budget on the result"
+                    Message.of(
+                        "{data} has a privacy budget, which a data set with its rows would bypass. Combine the "
+                        "tables before you add them, and set the budget on the result",
+                        data=ancestor.data,
+                    )
                 )
             for twin in vault.records.identical(ancestor.root):
                 if statuses.has_budget(vault.full_name(twin.name)):
                     raise SourceRefused(
-                        f"{ancestor.data} is a copy of {twin.name}, which has a privacy budget that a data set with "
-                        "its rows would bypass. Combine the tables before you add them, and set the budget on the "
-                        "result"
+                        Message.of(
+                            "{data} is a copy of {name}, which has a privacy budget that a data set with its rows "
+                            "would bypass. Combine the tables before you add them, and set the budget on the result",
+                            data=ancestor.data,
+                            name=twin.name,
+                        )
                     )
             if ancestor.grant is not None and (refusal := why_ended(ancestor.grant)):
-                raise SourceRefused(f"the grant for {ancestor.data} has ended: {refusal.reason}")
+                raise SourceRefused(
+                    Message.of("the grant for {data} has ended: {reason}", data=ancestor.data, reason=refusal.reason)
+                )
 
 
 def _require_own_name(folder: Folder, vault: Vault, name: str, data: str, ancestors: Sequence[Ancestor]) -> None:
@@ -99,7 +115,9 @@ def _require_own_name(folder: Folder, vault: Vault, name: str, data: str, ancest
         return
     was_used = vault.records.next_number(name) > 1
     if earlier or was_used or any(each.data == data for each in ancestors):
-        raise SourceRefused(f"{name} already names a data set with other sources: choose another --name")
+        raise SourceRefused(
+            Message.of("{name} already names a data set with other sources: choose another {--name}", name=name)
+        )
 
 
 def _origins(ancestors: Iterable[Ancestor]) -> set[tuple[str, bool, bool]]:

@@ -193,9 +193,9 @@ def _outdated(context: Context) -> Iterator[InboxItem]:
         name = data.partition("/")[2]
         item = InboxItem(
             id=data,
-            text="The join {data} is out of date",
+            text="The derived data set {data} is out of date",
             facts={"data": name},
-            title="A join is out of date",
+            title="A derived data set is out of date",
             # Notifications have this link, so it must not name an unregistered data set.
             page="/data#lineage",
             command=Message.of("{lepton data rebuild} {name}", name=name),
