@@ -211,6 +211,8 @@ def entry_of(record: Record) -> AuditEntry:
 
 def subject_text(fields: Mapping[str, Any]) -> str:
     """What an entry with these fields is about, such as `query 2610c737 in study 710872dc (Heart)`."""
+    if "motion" in fields:
+        return _motion_text(str(fields["motion"]), fields.get("org"))
     ids = [Message(word(kind), f" {str(fields[kind])[:8]}") for kind in _SUBJECTS if fields.get(kind)]
     # An entry about a permit has its title as the name.
     name = described_title(str(fields.get("name", "")), str(fields.get("kind")))
@@ -246,6 +248,13 @@ def as_csv(entries: Iterable[AuditEntry]) -> Iterator[bytes]:
         columns = (escape_formulas(pa.array(cells, pa.string()))[0].to_pylist() for cells in zip(*batch, strict=True))
         csv.writer(text := io.StringIO()).writerows(zip(*columns, strict=True))
         yield text.getvalue().encode()
+
+
+def _motion_text(motion: str, org: str | None) -> str:
+    """The trail has either a motion's kind and member, or its id."""
+    if re.fullmatch("[0-9a-f]{64}", motion):
+        return motion[:8]
+    return Message(word(motion), f" {org}") if org else word(motion)
 
 
 def _detail(name: str, value: object, fields: Mapping[str, Any]) -> str:

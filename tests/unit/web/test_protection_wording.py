@@ -35,6 +35,18 @@ def test_a_title_keeps_its_text_and_only_leptons_words_are_translated(kind, titl
     assert chinese in CHINESE.message(described_title(title, kind))
 
 
+@pytest.mark.parametrize(
+    ("fields", "subject"),
+    [
+        ({"motion": "suspend", "org": "west"}, "suspend west"),
+        ({"motion": "upgrade", "org": None}, "upgrade"),
+        ({"motion": "4f" * 32}, "4f4f4f4f"),
+    ],
+)
+def test_a_vote_names_its_motion(fields, subject):
+    assert entry_of(Record(0, "voted-for-motion", fields))["subject"] == subject
+
+
 def test_an_entry_is_exported_in_english_and_shown_in_chinese():
     entry = entry_of(Record(0, "result-read", {"query": "a" * 64, "study": "b" * 64, "name": "Stop", "format": "csv"}))
 
