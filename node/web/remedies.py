@@ -155,7 +155,7 @@ PLACES: Final = {
     "linkage stop": Place("linkages.stop", "Stop a linkage", "/data", "/linkages/{id}"),
     "model restore": Place("models.restore", "Restore a model", "/jobs", "/jobs/{id}"),
     "permit accept": Place("permits.accept", "Accept a job's findings", "/jobs", "/jobs/{id}"),
-    "permit confirm": Place("permits.confirm", "Confirm a permit", "/permits", "/permits?id={id}"),
+    "permit confirm": Place("permits.confirm", "Confirm or extend a permit", "/permits", "/permits?id={id}"),
     "permit stop": Place("permits.stop", "Stop a permit", "/permits", "/permits?id={id}"),
     "resource lease": Place("resources.lease", "Lease resources", "/resources"),
     "resource offer": Place("resources.offer_machine", "Offer a machine", "/resources"),
