@@ -2,12 +2,12 @@
 
 import secrets
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from starlette.requests import Request
 
-from node.api import NotAccepted, OutcomeUnknown, Question
+from node.api import Member, NotAccepted, OutcomeUnknown, Question
 from node.api.data_results import Erased, Excluded, Joined, Removed, derived_summary, erasure_summary, rebuild_summary
 from node.api.joining import Invited
 from node.api.network import Vote
@@ -77,7 +77,7 @@ async def question_page(form: Submission, unconfirmed: Unconfirmed) -> PageData:
     needs_two = OPERATIONS[form.action].is_two_person and (await member.status()).get("approvers") == 2
     digests = [digest_of(question), *unconfirmed.answered]
     facts = {
-        "question": question,
+        "question": await _with_agreement_title(member, question),
         "review": review and review_without_paths(form.request, review),
         "needs_two": needs_two and bool(question.rows or review),
         "publishes": bool(question.rows) and not isinstance(question, Confirmation),
@@ -90,6 +90,17 @@ async def question_page(form: Submission, unconfirmed: Unconfirmed) -> PageData:
         "remarks": form.remarks,
     }
     return PageData("question.html", question.words, facts)
+
+
+async def _with_agreement_title(member: Member, question: Question) -> Question:
+    """People know an agreement by its title. Titles need not be unique, so the start of the id stays."""
+    if not any(row[0] == "agreement" for row in question.rows):
+        return question
+    titled = {
+        ("agreement", one["id"]): ("agreement", f"{one['title']} ({one['id'][:8]})")
+        for one in await member.agreements.list()
+    }
+    return replace(question, rows=tuple(titled.get((row[0], str(row[-1])), row) for row in question.rows))
 
 
 def failure_page(form: Submission, error: Exception) -> PageData:

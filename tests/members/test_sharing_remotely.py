@@ -143,7 +143,8 @@ async def test_forms_lead_from_an_agreement_to_the_deletion_statement(sites):
         await recipient.confirm_as_second()
 
         asked = {"data": "m1/rows", "purpose": "scoring", "operation[]": "download"}
-        await recipient.submit(await recipient.page("/data"), "requests.ask", asked)
+        question, _ = await recipient.submit(await recipient.page("/data"), "requests.ask", asked)
+        assert f"{agreement['title']} ({agreement['id'][:8]})" in question
         (request,) = await api.requests.list()
         path = f"/requests/{request['id']}"
         form = await owner.page(path)
