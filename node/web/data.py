@@ -1,6 +1,7 @@
 """Pages for data sets, access requests and agreements."""
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 
 from starlette.requests import Request
@@ -9,15 +10,16 @@ from node.api import InvalidArgument, Member
 from node.api.cited_documents import new_salt
 from node.api.datasets.catalog_overview import overview
 from node.api.membership.readers import readers_notes
+from node.app.consent.datasets.fetched import is_retired_by_owner
 from node.app.consent.datasets.intermediates import intermediates
 from node.app.consent.datasets.outdated import derivations_of
 from node.app.consent.entries import declines
 from node.app.folder.settings import Folder
-from node.app.folder.vaults import stored_versions
+from node.app.folder.vaults import stored_records, stored_versions
 from node.app.text.grant_text import authorized_members, end_text
 from node.base.threads import run_in_thread
 from node.base.types import OrgId, data_owner
-from node.edge.rpc.data_shapes import GrantReview
+from node.edge.rpc.data_shapes import GrantReview, ListedDataSet
 from node.edge.rpc.inbox_shapes import ids_of
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
@@ -49,6 +51,7 @@ async def data(member: Member, request: Request) -> PageData:
             "others": [data_set for data_set in sets if data_set["owner"] != org],
             "stored": await _stored(request, org),
             **await opt_out_facts(member, request, status),
+            "retired_copies": await _retired_copies(request, org, sets),
             "grants": grants,
             "uses": await _uses(member, request),
             "traced": await _traced(request, org),
@@ -175,6 +178,24 @@ async def _stored(request: Request, org: str) -> list[str]:
     if not may(request, "data.exclude"):
         return []
     return list(await run_in_thread(lambda: stored_versions(Folder(request.app.state.folder), OrgId(org))))
+
+
+async def _retired_copies(request: Request, org: str, sets: Sequence[ListedDataSet]) -> set[tuple[str, int]]:
+    """The fetched versions that their owners have said are retired. That is not on the ledger."""
+    if not may(request, "sharing.arrivals"):
+        return set()
+
+    def read() -> set[tuple[str, int]]:
+        folder = Folder(request.app.state.folder)
+        fetched = [data_set["data"] for data_set in sets if data_set["here"]]
+        return {
+            (data, version.number)
+            for data in fetched
+            for version in stored_records(folder, OrgId(org), data)
+            if is_retired_by_owner(folder, OrgId(org), data, version.root)
+        }
+
+    return await run_in_thread(read)
 
 
 async def _traced(request: Request, org: str) -> dict[str, bool]:

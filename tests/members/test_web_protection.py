@@ -13,6 +13,7 @@ from node.api.data_results import retired_text
 from node.app.documents.auditfile import audit_in, check_readable, readable_audit
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.users import Users
+from node.app.folder.vaults import records_of
 from node.app.text.timestamps import iso
 from node.base.codec import encode
 from node.edge.rpc.actor import Actor, acting_as
@@ -275,6 +276,11 @@ async def test_a_rebuild_that_needs_a_fetch_says_so_and_fetches(tmp_path, monkey
         assert "3 行" in await submit(admin, "data.rebuild", rebuild)
         assert (await member.data.lineage("both"))["update"] is None
 
+        received = records_of(m1.folder, "m1", "m2")
+        received.mark_retired_by_owner(received.version("labs", 1))
+        page = visible((await admin.open("/data"))[2])
+        assert re.findall(r"Version (\d): here\s+\(retired\)", page) == ["1"]
+
 
 @pytest.mark.tier("release")
 async def test_an_exclusion_names_its_column_and_the_data_set_that_it_pauses(tmp_path, monkeypatch):
@@ -435,6 +441,7 @@ async def test_a_join_and_a_copy_with_fewer_columns_are_made_in_forms(tmp_path, 
 
         question = (await admin.open("/do/data.join", fields | {"last": "seen", "how": "left"}))[2]
         assert "Rows derived from the sources: 4." in question
+        assert "ward (integer)" in question
         joining = await submit(admin, "data.join", fields | {"last": "seen", "how": "left"})
         copying = await submit(admin, "data.drop_columns", {"table": "m1/both", "name": "few", "omit[]": "ward"})
         await member.data.exclude("wards", column="id", ids=[2])

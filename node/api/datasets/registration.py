@@ -26,6 +26,8 @@ from node.app.folder.settings import Folder
 from node.app.folder.settings_file import fallback_encoding
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import registration
+from node.app.text.column_types import schema_type
+from node.app.text.words import word
 from node.base.findings.acceptance import ACCEPTED, is_accepted
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
@@ -302,8 +304,14 @@ def add_version(
         return replace(stored, label=new.label, purpose=new.purpose)
 
 
+def _type_text(stored_type: str) -> str:
+    """The catalog's word for the type, if it has one."""
+    type_ = schema_type(stored_type)
+    return word(type_) if type_ else stored_type
+
+
 def _confirmation_fields(new: NewVersion, source: Content) -> tuple[tuple[str, object], ...]:
-    columns = ", ".join(f"{column.name} ({column.type})" for column in source.columns)
+    columns = Message(", ").join(Message(f"{each.name} (", _type_text(each.type), ")") for each in source.columns)
     return (
         ("name", new.name),
         ("kind", source.kind),
