@@ -167,3 +167,16 @@ async def test_an_amendment_adds_a_cohort_and_an_exact_study_has_every_form():
         for kind in TITLES:
             form = (await admin.open(f"/studies/{amendment['id']}/ask/{kind}", **CHINESE))[2]
             assert ('action="/do/stats.ask"' in form, faults_in(form)) == (True, []), kind
+
+
+async def test_the_questions_before_a_study_and_a_query_do_not_say_that_an_owner_takes_no_part():
+    async with study_cluster(2, analyst=False) as net, dashboard(net.cluster) as (_, _, admin):
+        study = (await net.start()).hex()
+        _, fields = await drafted(admin)
+
+        proposal = (await admin.open("/do/studies.propose_draft", fields))[2]
+        query = (await admin.open("/do/stats.ask", {"study": study, "kind": "count"}))[2]
+
+        for question in (proposal, query):
+            assert 'name="_seen"' in question
+            assert "take no part" not in question
