@@ -44,9 +44,11 @@ HANDLERS: Mapping[str, Handler] = {
     "jobs.propose_draft": drafting.propose,
     "models.predict_here": scoring.predict,
     "stats.ask": asking.ask,
+    "stats.repeat": asking.repeat,
     "studies.amend": studies.amend,
     "studies.new": study_drafting.submit,
     "studies.propose_draft": study_drafting.propose,
+    "studies.refresh": studies.refresh,
 }
 """The forms that are not a method of the client. They may return a page or a redirect."""
 RECEIVED: Final = "lepton-received"

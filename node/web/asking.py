@@ -3,7 +3,7 @@
 It is built and checked before the user is asked, so the question shows exactly what is published and paid.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from typing import Any, Final
 
 from starlette.exceptions import HTTPException
@@ -19,10 +19,11 @@ from node.api.errors import QueryFailed, QueryPending
 from node.api.shapes import Study
 from node.api.statistics.forecast import forecast_report, is_swamped
 from node.api.stats import Stats
+from node.api.stats_result import StatsResult
 from node.api.study.choice import plan_of, why_unusable
 from node.app.text.query_text import query_text
 from node.base.errors import ExplainedError
-from node.base.messages import Message
+from node.base.messages import Message, has_code
 from node.base.threads import run_in_thread
 from node.ledger.contracts import studies
 from node.web import query_forms
@@ -46,10 +47,33 @@ async def query_form(member: Member, request: Request) -> PageData:
         "study": study,
         "kind": kind,
         "kinds": kinds,
-        "fields": query_forms.fields_of(kind, plan),
+        "fields": query_forms.fields_of(kind, query_forms.with_useful_cohorts(study)),
         "obstacle": why_unusable(study, (await member.status())["org"]),
     }
     return PageData("ask.html", kinds[kind], facts, is_live=False, is_assigned=True)
+
+
+async def earlier_queries(member: Member, request: Request) -> PageData:
+    """The page `/studies/ID/repeat`, which lists what `lepton study rerun` would ask."""
+    study = await member.studies.get(request.path_params["study"])
+    await require(request, "stats.repetitions", {"study": study["id"]})
+    facts: dict[str, Any] = {"study": study, "planned": None}
+    try:
+        facts["planned"] = await member.stats.repetitions(study["id"])
+    except InvalidArgument as error:
+        facts["obstacle"] = str(error)
+        if has_code(str(error), "quota-used") or has_code(str(error), "budget-exceeded"):
+            facts["obstacle"] = Message.of(
+                "The remaining quota or budget doesn't cover all earlier queries. Ask some with the forms on the "
+                "study's page, or amend the study."
+            )
+    return PageData("repeat.html", "Repeat earlier queries", facts, is_live=False, is_assigned=True)
+
+
+async def repeat(request: Request, member: Member, study: str, query: str) -> Response | PageData:
+    """Ask an earlier version's query again after confirmation, and go to its page."""
+    stats = _ConfirmedStats(member)
+    return await _answer(stats, stats.repeat(query, study=study))
 
 
 async def ask(request: Request, member: Member, study: str, kind: str, **form: Any) -> Response | PageData:
@@ -59,8 +83,12 @@ async def ask(request: Request, member: Member, study: str, kind: str, **form: A
         raise InvalidArgument("This study cannot answer this kind of query.")
     query_forms.check_entries(kind, plan, form)
     stats = _ConfirmedStats(member)
+    return await _answer(stats, getattr(stats, kind)(study=study, **_arguments(kind, **form)))
+
+
+async def _answer(stats: _ConfirmedStats, result: Awaitable[StatsResult]) -> Response | PageData:
     try:
-        id_ = (await getattr(stats, kind)(study=study, **_arguments(kind, **form))).id
+        id_ = (await result).id
     except (QueryPending, QueryFailed) as unfinished:
         id_ = unfinished.query
     except ExplainedError as error:

@@ -18,6 +18,7 @@ from node.api import InvalidArgument, Member, Question
 from node.api.oversight.permit_titles import described_title
 from node.api.oversight.stopping import uses_to_stop
 from node.api.sharing import newest
+from node.api.study.refresh import is_behind
 from node.api.study.text import WITHOUT_ALLOWED
 from node.app.authoring.files.studyfile import read_study_file
 from node.app.consent.lifecycle.overview import label_of
@@ -50,7 +51,7 @@ ASKED_ELSEWHERE: Final = frozenset(
         # The draft's review is its question, and the handler refuses a draft that differs from it.
         "jobs.propose_draft",
         # Their handlers ask, once they have built the query or the study.
-        *("stats.ask", "studies.propose_draft"),
+        *("stats.ask", "stats.repeat", "studies.propose_draft"),
     )
 )
 """Their client method asks before it acts, except for the fetches of `_fetch_question`."""
@@ -61,6 +62,7 @@ HARMLESS: Final = frozenset(
 
 _PUBLIC: Final = "All members will see this, and the ledger keeps it permanently."
 _ENDS_JOB: Final = "This ends the job for all members."
+_ONCE_APPROVED: Final = "It replaces the study once all data owners have approved it."
 _NOT_RECALLED: Final = "Data that was already fetched cannot be recalled."
 _ENDS_ALL_ACCESS: Final = (
     "That member also loses its other grants for the data set, its copies and the data sets derived from it.",
@@ -104,7 +106,7 @@ WORDS: Final[Mapping[str, tuple[str, ...]]] = {
     "stats.refuse": ("Refuse the query “{name}”?", _PUBLIC),
     "studies.amend": (
         "Propose an amendment to the study “{name}”?",
-        "It replaces the study once all data owners have approved it.",
+        _ONCE_APPROVED,
         _PUBLIC,
     ),
     "studies.propose": (
@@ -112,7 +114,7 @@ WORDS: Final[Mapping[str, tuple[str, ...]]] = {
         "The study includes its columns' levels, ranges and missing codes, which a draft takes from your rows.",
         _PUBLIC,
     ),
-    "studies.refresh": ("Move the study “{name}” to the latest version of each data set?", _PUBLIC),
+    "studies.refresh": ("Move the study “{name}” to the latest version of each data set?", _ONCE_APPROVED, _PUBLIC),
     "studies.refuse": ("Refuse the study “{name}”?", _PUBLIC),
     "studies.withdraw": ("Withdraw from the study “{name}”?", _PUBLIC),
     "tasks.approve": ("Approve the task “{name}”?", _ANY_WORK),
@@ -286,6 +288,16 @@ async def _study(member: Member, id_: str) -> _Subject:
     return study["name"], {**_identity(study), "Proposed by": study["proposer"]}
 
 
+async def _refreshed_study(member: Member, id_: str) -> _Subject:
+    study = await member.studies.get(id_)
+    newer = [
+        Message.of("{org}: version {old} to {new}", org=org, old=site["version"], new=site["latest_version"])
+        for org, site in study["sites"].items()
+        if is_behind(site)
+    ]
+    return study["name"], {**_identity(study), "Data": Message("; ").join(newer)}
+
+
 async def _query(member: Member, id_: str) -> _Subject:
     query = await member.stats.get(id_)
     return query_text(query["query"], with_cost=False), _identity(query)
@@ -404,5 +416,6 @@ SUBJECTS: Final[Mapping[str, Callable[[Member, str], Awaitable[_Subject]]]] = {
 _SUBJECTS_OF_ACTIONS: Final[Mapping[str, Callable[[Member, str], Awaitable[_Subject]]]] = {
     "permits.accept": _job,  # A held job's permit has the job's id.
     "studies.propose": _study_file,
+    "studies.refresh": _refreshed_study,
 }
 """For actions whose field's name doesn't say what their object is."""

@@ -46,6 +46,7 @@ EITHER: Final = "_either:"
 
 LABELS: Final = {
     **FIELD_NAMES,
+    "at": "Times at which to state the curves, one per line (optional)",
     "bandwidth": "Bandwidth",
     "card": "Card file",
     "code": "Verification code",
@@ -60,6 +61,7 @@ LABELS: Final = {
     "gpu": "GPUs",
     "id_columns": "Columns that identify a person",
     "ids": "Their ids",
+    "impute": "Number of imputations of missing values",
     "left": "First data set",
     "length": "Duration",
     "memory": "Memory",

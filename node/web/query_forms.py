@@ -15,6 +15,8 @@ from node.analytics.spec.kinds import KINDS, PRIVATE_KINDS, load
 from node.analytics.spec.plan import SITE, CategoricalColumn, Disclosure, NumericColumn, Plan
 from node.api import InvalidArgument
 from node.api.queries import Queries
+from node.api.shapes import Study
+from node.api.study.choice import plan_of
 from node.app.text.words import word
 from node.base.messages import Message
 
@@ -33,7 +35,11 @@ TITLES: Final = {
     "cox": "Cox model",
 }
 """The kinds that have a form. A validation reads a job's rows, and so needs other rights."""
-FAMILY_NAMES: Final = {"gaussian": "Linear (gaussian)", "binomial": "Logistic (binomial)"}
+FAMILY_NAMES: Final = {
+    "gaussian": "Linear (gaussian)",
+    "binomial": "Logistic (binomial)",
+    "poisson": "Counts (poisson)",
+}
 FORMULA_PARTS: Final = {
     "glm": ("outcome", "terms"),
     "ordinal": ("outcome", "terms"),
@@ -51,7 +57,7 @@ class Field:
     """A control that sets one argument."""
 
     label: str
-    control: Literal["select", "checkboxes", "checkbox", "text", "lines", "percentage"]
+    control: Literal["select", "checkboxes", "checkbox", "text", "lines", "percentage", "count"]
     source: Callable[[Plan], Choices] | None = None
     studies: tuple[Disclosure, ...] = ("guarded", "exact", "private")
     is_advanced: bool = False
@@ -141,6 +147,9 @@ FIELDS: Final[Mapping[str, Field]] = {
     "concordance": Field("Harrell's C", "checkbox", is_advanced=True),
     "meta_analysis": Field("Also fit the model at each site", "checkbox", studies=_UNNOISED, is_advanced=True),
     "ref": Field("Reference levels, one per line, as COLUMN=LEVEL", "lines", is_advanced=True),
+    "weights": Field("Weight of each row", "select", _numbers, studies=("exact",), is_advanced=True),
+    "contrasts": Field("Contrasts, one per line, such as 10 * age", "lines", studies=("exact",), is_advanced=True),
+    "impute": Field("Number of imputations of missing values", "count", studies=("exact",), is_advanced=True),
     "again": Field("Pay for new noise if this was asked before", "checkbox", studies=("private",), is_advanced=True),
 }
 """By argument, in the order of the form."""
@@ -163,6 +172,16 @@ def kinds_of(plan: Plan) -> dict[str, str]:
     if plan.disclosure == "private":
         return {kind: title for kind, title in TITLES.items() if kind in PRIVATE_KINDS}
     return {kind: title for kind, title in TITLES.items() if plan.disclosure == "exact" or kind not in _EXACT_KINDS}
+
+
+def with_useful_cohorts(study: Study) -> Plan:
+    """The study's plan without the cohorts that are known to select all rows. A draft has one for each column."""
+    plan = plan_of(study)
+    if plan.disclosure == "private":
+        return plan  # Its owners don't publish which columns have missing values.
+    incomplete = {name for site in study["sites"].values() for name in site["incomplete"]}
+    useful = {name: one for name, one in plan.cohorts.items() if one.where or incomplete.intersection(one.complete)}
+    return plan.model_copy(update={"cohorts": useful})
 
 
 def fields_of(kind: str, plan: Plan) -> list[tuple[str, Field, Choices]]:

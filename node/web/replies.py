@@ -149,6 +149,8 @@ async def result_page(form: Submission, arguments: Mapping[str, Any], result: An
         return await _job_decided(form.request, approved_job, remarks, is_approval=True)
     if code == PENDING:
         return PageData("outcome.html", "Stored here, and waiting for the ledger", facts)
+    if form.action == "studies.amend" and remarks:
+        return PageData("outcome.html", "Amendment proposed", facts)
     if remarks:
         return PageData("outcome.html", "Done", facts)
     return back

@@ -120,6 +120,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         page("/studies/new/{token}/review", study_drafting.review_step, "studies.new"),
         page("/studies/{study}", studies.study_detail, "pages.studies"),
         page("/studies/{study}/ask/{kind}", asking.query_form, "stats.ask"),
+        page("/studies/{study}/repeat", asking.earlier_queries, "stats.repetitions"),
         page("/queries/{query}", studies.query_detail, "pages.studies"),
         slow("/queries/{query}/result.{format}", files.query_result, "stats.download"),
         page("/approvals", decisions.second_approvals, "approvals.list"),

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from importlib import import_module
 from typing import Any
@@ -30,6 +31,9 @@ from node.web.sessions import may
 from node.web.study_endings import with_page_advice
 
 GRID_POINTS_SHOWN = 8
+# A report's own words cannot change, because a verifiable page is compared with them.
+_EXACT_COMMAND = "run: lepton study amend --disclosure exact"
+_EXACT_FORM = "choose “Amend the study” on its page, and make it exact."
 
 
 async def study_list(member: Member, request: Request) -> PageData:
@@ -89,7 +93,8 @@ async def query_detail(member: Member, request: Request) -> PageData:
         except ExplainedError as error:
             facts["error"] = with_page_advice(without_paths(request, str(error)))
         else:
-            facts["report"] = {"title": report.title, "body": Markup(await asyncio.to_thread(body, report))}
+            text = (await asyncio.to_thread(body, report)).replace(_EXACT_COMMAND, _EXACT_FORM)
+            facts["report"] = {"title": report.title, "body": Markup(text)}
     return PageData("query.html", "Query", facts, is_live=facts["report"] is None, is_assigned=is_own)
 
 
@@ -98,6 +103,14 @@ async def amend(request: Request, member: Member, study: str = "", **changes: An
     # The first import loads pyarrow, which takes too long for the event loop.
     await run_in_thread(partial(import_module, "node.analytics.data.amending"))
     return await member.studies.amend(study, **changes)
+
+
+async def refresh(request: Request, member: Member, study: str, **options: Any) -> Outcome:
+    """Propose a refresh without waiting for the owners. Its page says whom it waits for."""
+    outcome = await member.studies.refresh(study, timeout_s=0, **options)
+    if outcome.id.startswith(study):
+        return outcome  # Its note says why nothing was proposed.
+    return replace(outcome, notes=())
 
 
 def described_columns(plan: Plan, translate: Translations) -> list[tuple[str, Column, str]]:

@@ -18,7 +18,7 @@ from tests.tools.crawl.document import Document
 from tests.tools.crawl.filling import filled
 from tests.tools.inline_statistics import inline_statistics  # noqa: F401
 from tests.tools.sharing import add_rows
-from tests.tools.study_cluster import PLAN, study_cluster
+from tests.tools.study_cluster import PLAN, WAIT_S, study_cluster
 
 pytestmark = [pytest.mark.usefixtures("inline_statistics"), pytest.mark.tier("release")]
 
@@ -43,6 +43,11 @@ QUERIES = [
     ("cox", {"time": "days", "event": "died", "terms[]": "age"}, {"formula": "Surv(days, died) ~ age"}),
 ]
 """Each kind, with its form's entries and the client's arguments."""
+
+
+def extract(count):
+    rows = (f"{30 + at % 41},{at / 8},{'FM'[at % 2]},{int(at % 3 == 0)}\n" for at in range(count))
+    return "age,score,sex,disease\n" + "".join(rows)
 
 
 def faults_in(page):
@@ -168,15 +173,49 @@ async def test_an_amendment_adds_a_cohort_and_an_exact_study_has_every_form():
             form = (await admin.open(f"/studies/{amendment['id']}/ask/{kind}", **CHINESE))[2]
             assert ('action="/do/stats.ask"' in form, faults_in(form)) == (True, []), kind
 
+        entries = {"formula": "score ~ age", "family": "gaussian", "weights": "age"}
+        query = {"study": amendment["id"], "kind": "glm", "contrasts[lines]": "10 * age", **entries}
+        for more, arguments in (({}, {}), ({"weights": "", "impute": "2"}, {"weights": None, "impute": 2})):
+            address = (await admin.confirm("/do/stats.ask", query | more))[1]["Location"]
+            asked = await client.stats.get(address.removeprefix("/queries/"))
+            own = await client.stats.glm(study=amendment["id"], contrasts=["10 * age"], **entries | arguments)
+            assert asked["query"] == (await client.stats.get(own.id))["query"]
 
-async def test_the_questions_before_a_study_and_a_query_do_not_say_that_an_owner_takes_no_part():
+
+async def test_after_a_refresh_the_earlier_queries_are_asked_again_on_the_new_rows(tmp_path):
+    async with study_cluster(1, analyst=False) as net, dashboard(net.cluster) as (m1, _, admin), m1.connect() as client:
+        await add_rows(net.cluster, "m1/rows", extract(60), tmp_path)
+        first = (await net.propose()).hex()
+        await client.studies.approve(first, data_set="rows")
+        before = await client.stats.count(study=first)
+        await add_rows(net.cluster, "m1/rows", extract(80), tmp_path)
+        fields = {"study": first, "_back": "/studies/{id}"}
+
+        question = (await admin.open("/do/studies.refresh", fields))[2]
+        page = (await admin.confirm("/do/studies.refresh", fields))[1]["Location"]
+        second = page.removeprefix("/studies/")
+        await net.cluster.until(lambda: net.read("m1", "study", study=second)["deferred"] == ["m1"], WAIT_S)
+        await client.studies.approve(second)
+        listed = (await admin.open(f"{page}/repeat", **CHINESE))[2]
+        (form,) = [form for form in Document(listed).forms if form.action == "/do/stats.repeat"]
+        address = (await admin.confirm("/do/stats.repeat", filled(form)))[1]["Location"]
+        after = await client.stats.result(address.removeprefix("/queries/"))
+
+        assert "m1: version 1 to 2" in question
+        assert f'href="{page}/repeat"' in (await admin.open(page))[2]
+        assert faults_in(listed) == []
+        assert (before.json["rows"], after.json["rows"]) == (60, 80)
+
+
+async def test_no_question_says_that_a_data_owner_takes_no_part():
     async with study_cluster(2, analyst=False) as net, dashboard(net.cluster) as (_, _, admin):
         study = (await net.start()).hex()
         _, fields = await drafted(admin)
 
         proposal = (await admin.open("/do/studies.propose_draft", fields))[2]
         query = (await admin.open("/do/stats.ask", {"study": study, "kind": "count"}))[2]
+        form = (await admin.open(f"/studies/{study}/ask/count"))[2]
 
         for question in (proposal, query):
-            assert 'name="_seen"' in question
-            assert "take no part" not in question
+            assert ('name="_seen"' in question, "take no part" in question) == (True, False)
+        assert ('value="older"' in form, 'value="all"' in form) == (True, False)

@@ -45,6 +45,7 @@ ASKED_IN = {
     "sharing.fetch": "sharing_remotely",
     "stats.approve": "web_studies",
     "stats.ask": "web_analysis",
+    "stats.repeat": "web_analysis",
     "studies.allow_without": "study_exclusive",
     "studies.propose_draft": "web_analysis",
 }

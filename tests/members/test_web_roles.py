@@ -96,6 +96,8 @@ async def test_each_role_can_submit_only_its_forms():
                 sent = {subject: fields[subject]} if subject else fields
                 if subject and action == "stats.ask":
                     sent["kind"] = "count"
+                if subject and action == "stats.repeat":
+                    sent["query"] = query
                 statuses[action] = (await browser.open(f"/do/{action}", sent))[0]
 
             permitted = {action for action, status in statuses.items() if status != 403}

@@ -67,11 +67,12 @@ _DRAFT = {
 """The optional fields of a new study's review, which each of its buttons submits."""
 _QUERY_FIELDS = {
     **dict.fromkeys(("outcome", "row", "column", "time", "event", "event_level", "by"), Text),
-    **dict.fromkeys(("formula", "family", "cohort"), Text),
-    **dict.fromkeys(("variables", "terms", "where", "ref"), Texts),
+    **dict.fromkeys(("formula", "family", "cohort", "weights"), Text),
+    **dict.fromkeys(("variables", "terms", "where", "ref", "contrasts"), Texts),
     **dict.fromkeys(("tests", "ranges", "fisher", "competing", "robust", "anova", "auc"), bool),
     **dict.fromkeys(("ph_test", "concordance", "meta_analysis", "again"), bool),
     "at": list[float],
+    "impute": Number,
     "spend": Annotated[float, Field(ge=0.001, le=100)],
 }
 """The fields of the forms of all kinds of query. `node.web.query_forms` says which each has."""
@@ -226,6 +227,7 @@ ROWS: Final = (
             _QUERY,
             {"study": StudyId, "wait_s": WaitS},
         ),
+        form=Form({**_STUDY, **_QUERY}),
     ),
     Operation(
         "stats.download",
