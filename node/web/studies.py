@@ -10,6 +10,7 @@ from typing import Any
 from markupsafe import Markup
 from starlette.requests import Request
 
+from node.analytics.reports.descriptive import EXACT_STUDY_REMEDY
 from node.analytics.reports.numbers import plain
 from node.analytics.reports.render.page import body
 from node.analytics.spec.plan import CategoricalColumn, Column, NumericColumn, Plan, parse_plan
@@ -31,9 +32,8 @@ from node.web.sessions import may
 from node.web.study_endings import with_page_advice
 
 GRID_POINTS_SHOWN = 8
-# A report's own words cannot change, because a verifiable page is compared with them.
-_EXACT_COMMAND = "run: lepton study amend --disclosure exact"
-_EXACT_FORM = "choose “Amend the study” on its page, and make it exact."
+_EXACT_BY_FORM = "An exact study neither trims nor merges. To propose one, choose “Amend the study” on its page."
+"""Replaces a report's advice to run a command. The report itself is also the command's and the verifiable page's."""
 
 
 async def study_list(member: Member, request: Request) -> PageData:
@@ -93,7 +93,7 @@ async def query_detail(member: Member, request: Request) -> PageData:
         except ExplainedError as error:
             facts["error"] = with_page_advice(without_paths(request, str(error)))
         else:
-            text = (await asyncio.to_thread(body, report)).replace(_EXACT_COMMAND, _EXACT_FORM)
+            text = (await asyncio.to_thread(body, report)).replace(EXACT_STUDY_REMEDY, _EXACT_BY_FORM)
             facts["report"] = {"title": report.title, "body": Markup(text)}
     return PageData("query.html", "Query", facts, is_live=facts["report"] is None, is_assigned=is_own)
 

@@ -102,7 +102,9 @@ async def test_an_analyst_proposes_the_commands_draft_and_gets_the_commands_resu
             own = await getattr(client.stats, kind)(study=id_, **arguments)
 
             assert {**asked.json, "id": ""} == {**own.json, "id": ""}, kind
-            assert html.escape(own.report.title) in (await ann.open(headers["Location"]))[2]
+            page = (await ann.open(headers["Location"]))[2]
+            assert html.escape(own.report.title) in page
+            assert "lepton study amend" not in page, kind
 
 
 async def test_a_private_query_names_its_cost_first_and_is_paid_once(tmp_path):
