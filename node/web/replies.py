@@ -96,11 +96,11 @@ async def _with_agreement_title(member: Member, question: Question) -> Question:
     """People know an agreement by its title. Titles need not be unique, so the start of the id stays."""
     if not any(row[0] == "agreement" for row in question.rows):
         return question
-    titled = {
+    titled: dict[tuple[str, str], tuple[object, ...]] = {
         ("agreement", one["id"]): ("agreement", f"{one['title']} ({one['id'][:8]})")
         for one in await member.agreements.list()
     }
-    return replace(question, rows=tuple(titled.get((row[0], str(row[-1])), row) for row in question.rows))
+    return replace(question, rows=tuple(titled.get((str(row[0]), str(row[-1])), row) for row in question.rows))
 
 
 def failure_page(form: Submission, error: Exception) -> PageData:
