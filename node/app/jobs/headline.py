@@ -56,16 +56,9 @@ def _result(job: Job) -> Mapping[str, Any] | None:
 
 
 def _best_so_far(job: Job) -> Mapping[str, Any] | None:
-    """Among the models that the same members scored as the latest one. Other scores are not comparable."""
+    """The model that a stop would make the result. A score that no other member knows selects none: then the latest."""
     scored = [(entry, score) for entry in job["figures"] if entry["is_complete"] and (score := score_of(job, entry))]
     if not scored:
         return None
     latest, latest_score = scored[-1]
-    if latest_score["kind"] == OWN:
-        return latest  # A score that no other member knows selects no model.
-    comparable = [(entry, score) for entry, score in scored if scored_by(entry) == scored_by(latest)]
-    sign = 1 if JobSpec.from_json(job["recipe"]).selection.maximize else -1
-    # In a tie, the later model wins.
-    comparable.sort(key=lambda pair: sign * pair[1]["value"])
-    best, _ = comparable[-1]
-    return best
+    return latest if latest_score["kind"] == OWN else _result(job)

@@ -24,7 +24,7 @@ def scored(number, auc, members=EVERYONE):
 TRAINING = PROPOSAL | {
     **{"id": "3f9a" * 16, "state": "training", "phase": "committing", "training_round": 4, "rounds": 20},
     **{"proposer": "east", "participants": EVERYONE, "approved": EVERYONE, "minimum": 2, "missing": []},
-    **{"recipe": {"label": "ill"}, "pooled_metrics": ["auc"], "model": "ab" * 32, "model_round": 3},
+    **{"recipe": {"label": "ill"}, "pooled_metrics": ["auc"], "model": "ab" * 32, "model_round": 2},
     "figures": [scored(0, 0.5), scored(1, 0.6), scored(2, 0.686), scored(3, 0.68)],
 }
 
@@ -78,9 +78,13 @@ def test_own_scores_select_no_best_model(show):
     assert lines[1].startswith("The latest scored model is that of round 2: AUC 0.700")
 
 
-def test_scores_of_different_members_are_not_compared(show):
-    lines = show(TRAINING | {"figures": [*TRAINING["figures"], scored(4, 0.661, ["east", "west"])]})
+def test_the_best_model_is_the_selected_one_after_a_member_drops_out(show):
+    job = TRAINING | {"figures": [*TRAINING["figures"], scored(4, 0.661, ["east", "west"])]}
 
+    kept = show(job)
+    lines = show(job | {"model_round": 4})
+
+    assert kept[1].startswith("The best model so far is that of round 2: AUC 0.686")
     assert lines[1] == "The best model so far is that of round 4: AUC 0.661 (mean of members), at 2 of 3 members."
     assert any(line.startswith("From round 4, the means are without ital") for line in lines)
 
