@@ -1,6 +1,7 @@
 """Statistics pages: the studies, a study's plan and queries, and a query's result."""
 
 import asyncio
+import shlex
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
@@ -128,7 +129,10 @@ async def _approval(member: Member, request: Request, study: Study, org: str) ->
     if privacy := study["privacy"]:
         usable, budgets = await usable_data_sets(member, org), await member.privacy.show()
         budgeted = {budget["data"] for budget in budgets if budget["unit"] == privacy["unit"]}
-        return {"usable": [data for data in usable if data in budgeted], "paths": []}
+        command = "lepton privacy budget DATA_SET --epsilon EPSILON"
+        if privacy["unit"]:
+            command += f" --unit {shlex.quote(privacy['unit'])}"
+        return {"usable": [data for data in usable if data in budgeted], "paths": [], "budget_command": command}
     paths = await asyncio.to_thread(offered_paths, request.app.state.folder) if may(request, "server.files") else []
     return {"usable": await usable_data_sets(member, org), "paths": paths}
 

@@ -212,7 +212,7 @@ async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_
             done = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(m1.folder.root), *words])
             return " ".join(done.output.split())
 
-        assert "<code>lepton privacy budget</code>" in unready
+        assert "<code>lepton privacy budget DATA_SET --epsilon EPSILON --unit id</code>" in unready
         assert all(PRIVATE_LIMITS in text and "ε = 4" in text and RISKS[0] not in text for text in (page, prompt))
         assert "Confirm that id identifies a person" in prompt
         assert "up to ε = 4 at δ = 1e-05, which is 50% of its budget" in prompt
