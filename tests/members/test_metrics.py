@@ -89,7 +89,8 @@ def test_the_loss_of_a_private_job_is_not_exported():
 
 def assert_known(served: set[str]) -> None:
     """The manual explains exactly these metrics, and dashboard and alerts ask for no others."""
-    explained = set(re.findall(r"^\| `(lepton_\w+)", (ROOT / "docs/monitoring.md").read_text(), re.MULTILINE))
+    page = (ROOT / "docs/reference/topics/monitoring.md").read_text()
+    explained = set(re.findall(r"^\| `(lepton_\w+)", page, re.MULTILINE))
     dashboard = json.loads((ROOT / "deploy/dashboard.json").read_text())
     asked = " ".join(target["expr"] for panel in dashboard["panels"] for target in panel["targets"])
     asked += (ROOT / "deploy/alerts.yml").read_text()
