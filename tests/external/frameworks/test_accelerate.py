@@ -15,7 +15,7 @@ from node.learning.script.layout import Layout
 
 pytestmark = pytest.mark.tier("release")
 
-PAGE = Path(__file__).parents[3] / "docs" / "distributed-training.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference" / "topics" / "distributed-training.md"
 (SCRIPT,) = (
     block for block in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL) if "Accelerator" in block
 )

@@ -164,7 +164,7 @@ async def test_daemon_reports_orphans_until_the_operator_deletes_their_file(tmp_
 
 
 def test_manuals_example_is_valid_and_its_image_has_dask():
-    page = (ROOT / "docs/distributed-training.md").read_text()
+    page = (ROOT / "docs/reference/topics/distributed-training.md").read_text()
     example = re.search(r"# Set up EC2\n.*?```toml\n(.*?)```", page, re.DOTALL)[1]
 
     compute = Compute(**tomllib.loads(example)["compute"])
