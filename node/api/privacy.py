@@ -17,6 +17,7 @@ from node.app.consent.entries.stops import is_own_unit
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
 from node.app.text.budgets import DELTA_MAX, DELTA_MIN, further_jobs, largest_epsilon
+from node.app.text.words import word
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.base.messages import Message
 from node.base.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
@@ -119,8 +120,12 @@ class Privacy:
         new_unit = unit or prior["unit"]
         if new_unit != unit and not is_own_unit(journal, data, new_unit):
             raise InvalidArgument(
-                f"the ledger counts {data} per {describe_unit(new_unit)}, but this member has no record of that "
-                "choice; if that column identifies your persons, confirm it with --unit"
+                Message.of(
+                    "the ledger counts {data} per {unit}, but this member has no record of that "
+                    "choice; if that column identifies your persons, confirm it with {--unit}",
+                    data=data,
+                    unit=describe_unit(new_unit),
+                )
             )
         _check_range(epsilon, delta, new_unit)
         limit = cost_of(epsilon, delta)
@@ -143,13 +148,15 @@ class Privacy:
         elif own is not None:
             warnings.append("This undoes the stop of the budget, so its jobs and studies can use the data set again.")
         rows.append(("remaining", further_jobs(largest_epsilon(limit - prior["spent"], delta))))
-        jobs = "private jobs and studies" + ("" if new_unit is None else " with this unit")
-        rows.append(("effect", f"Only {jobs} may use it. Keys and task results need your release."))
+        rows.append(("effect", _effect(new_unit)))
         if stopped := unprivate_work(journal, data, users):
-            rows.append(("stops", ", ".join(stopped)))
+            rows.append(("stops", Message(", ").join(stopped)))
         if derived := [each.partition("/")[2] for each in places.descendants]:
             warnings.append(
-                f"This stops the jobs, studies, tasks and fetches of what is derived from it: {', '.join(derived)}."
+                Message.of(
+                    "This stops the jobs, studies, tasks and fetches of what is derived from it: {derived}.",
+                    derived=", ".join(derived),
+                )
             )
         session.confirm(Question((*rows, *(("warning", warning) for warning in warnings))))
         call = privacy.SetBudget(data, limit, f"{delta:.16e}")
@@ -157,7 +164,7 @@ class Privacy:
             outcome = await session.submit(privacy.NAME, "set-budget", call)
         else:
             outcome = await session.submit(privacy.NAME, "set-person-budget", privacy.SetPersonBudget(call, new_unit))
-        kept = [f"The budget remains per {describe_unit(new_unit)}."] if new_unit != unit else []
+        kept = [Message.of("The budget remains per {unit}.", unit=describe_unit(new_unit))] if new_unit != unit else []
         changes = changed_work(users, await run_in_thread(lambda: reach_of(session.folder)))
         return replace(outcome, notes=(*outcome.notes, *kept, *warnings, *changes))
 
@@ -228,9 +235,11 @@ async def note_withheld_key(session: Session, data: str, recipient: str) -> None
 def _copy_warnings(session: Session, places: Whereabouts) -> Iterator[str]:
     stored = stored_versions(Folder(session.folder), session.settings.org_id)
     if copies := [data for data in places.copies if data.partition("/")[2] in stored]:
-        yield (
-            f"A budget on {places.named[0]} does not prevent the sharing of its copies, or any use of what was derived "
-            f"from them: {', '.join(copies)}. Remove those, or give them budgets too."
+        yield Message.of(
+            "A budget on {data} does not prevent the sharing of its copies, or any use of what was derived "
+            "from them: {copies}. Remove those, or give them budgets too.",
+            data=places.named[0],
+            copies=", ".join(copies),
         )
     yield from sent_files(places)
 
@@ -241,11 +250,23 @@ def _members(holders: dict[str, list[str]]) -> list[str]:
 
 def _check_range(epsilon: float, delta: float, unit: str | None) -> None:
     if not EPSILON_MIN <= epsilon <= EPSILON_MAX:
-        raise InvalidArgument(f"epsilon must be between {EPSILON_MIN} and {EPSILON_MAX}, not {epsilon:g}")
+        raise InvalidArgument(
+            Message.of(
+                "epsilon must be between {low} and {high}, not {epsilon:g}",
+                low=EPSILON_MIN,
+                high=EPSILON_MAX,
+                epsilon=epsilon,
+            )
+        )
     if not DELTA_MIN <= delta <= DELTA_MAX:
         raise InvalidArgument(
-            f"delta must be between {DELTA_MIN:g} and {DELTA_MAX}, not {delta:g}; choose well below "
-            f"1 / {counted_noun(unit)}"
+            Message.of(
+                "delta must be between {low:g} and {high}, not {delta:g}; choose well below 1 / {counted}",
+                low=DELTA_MIN,
+                high=DELTA_MAX,
+                delta=delta,
+                counted=word(counted_noun(unit)),
+            )
         )
 
 
@@ -253,43 +274,71 @@ def _check_unit(unit: str, data_set: DataSet, prior: PriorUse) -> None:
     data = data_set["data"]
     if unit == GROUP_IDS:
         raise InvalidArgument(
-            f"{unit} is a function in the proposer's program, so a budget cannot rely on it; name the id column"
+            Message.of(
+                "{unit} is a function in the proposer's program, so a budget cannot rely on it; name the id column",
+                unit=unit,
+            )
         )
     if not is_unit(unit):
-        raise InvalidArgument(f"the unit must name a column, in 1 to {UNIT_CHARACTERS_MAX} printable characters")
+        raise InvalidArgument(
+            Message.of("the unit must name a column, in 1 to {limit} printable characters", limit=UNIT_CHARACTERS_MAX)
+        )
     columns = [column["name"] for column in (data_set["description"] or {}).get("columns", ())]
     # The ledger lists only the first columns of a very wide table.
     if 0 < len(columns) < sharing.COLUMNS_MAX and unit not in columns:
         (closest,) = get_close_matches(unit, columns, n=1, cutoff=0)
-        raise InvalidArgument(f"{data} has no column {unit}; did you mean {closest}?")
+        raise InvalidArgument(
+            Message.of("{data} has no column {unit}; did you mean {closest}?", data=data, unit=unit, closest=closest)
+        )
     if prior["spent"] and unit != prior["unit"]:
         raise InvalidArgument(
-            f"jobs were charged to {data} per {describe_unit(prior['unit'])}, which cannot be converted to a guarantee "
-            f"per {describe_unit(unit)}. For a budget that covers only future jobs, add the data under another name"
+            Message.of(
+                "jobs were charged to {data} per {earlier}, which cannot be converted to a guarantee "
+                "per {unit}. For a budget that covers only future jobs, add the data under another name",
+                data=data,
+                earlier=describe_unit(prior["unit"]),
+                unit=describe_unit(unit),
+            )
         )
 
 
 def _guarantee(epsilon: float, delta: float, unit: str | None) -> str:
-    return f"ε = {epsilon:g}, δ = {delta:g}" + ("" if unit is None else f" per {describe_unit(unit)}")
+    guarantee = f"ε = {epsilon:g}, δ = {delta:g}"
+    if unit is None:
+        return guarantee
+    return Message.of("{guarantee} per {unit}", guarantee=guarantee, unit=describe_unit(unit))
+
+
+def _effect(unit: str | None) -> str:
+    if unit is None:
+        return Message.of("Only private jobs and studies may use it. Keys and task results need your release.")
+    return Message.of(
+        "Only private jobs and studies with this unit may use it. Keys and task results need your release."
+    )
 
 
 def _size_warnings(data_set: DataSet) -> Iterator[str]:
     if (description := data_set["description"]) is not None:
-        yield (
-            f"The budget does not cover the data set's size ({description['plain_bytes']:,} bytes), which is on the "
-            "ledger and lets members estimate its number of rows."
+        yield Message.of(
+            "The budget does not cover the data set's size ({size:,} bytes), which is on the "
+            "ledger and lets members estimate its number of rows.",
+            size=description["plain_bytes"],
         )
 
 
 def _warnings(prior: PriorUse) -> Iterator[str]:
     if holders := prior["key_holders"]:
-        yield f"The budget cannot bind members that already have the rows or a key: {', '.join(holders)}."
+        yield Message.of(
+            "The budget cannot bind members that already have the rows or a key: {orgs}.", orgs=", ".join(holders)
+        )
     for use in prior["uncharged_jobs"]:
-        job = f"job {use['job'][:12]} ({use['name']})"
+        job = Message(word("job"), f" {use['job'][:12]} ({use['name']})")
         if use["state"] in _ACTIVE:
-            yield f"{use['org']} is left out of further rounds of {job}, which has not paid."
+            yield Message.of(
+                "{org} is left out of further rounds of {job}, which has not paid.", org=use["org"], job=job
+            )
         else:
-            yield f"The budget does not cover what the earlier {job} revealed."
+            yield Message.of("The budget does not cover what the earlier {job} revealed.", job=job)
 
 
 def _in_epsilon(budget: LedgerBudget) -> PrivacyBudget:

@@ -23,7 +23,7 @@ from node.app.operations.table import form_actions
 from node.base.errors import EXPLAINED
 from node.base.messages import Message
 from node.edge.rpc import Outcome
-from node.web import asking, deriving, drafting, scoring, studies, study_drafting
+from node.web import asking, budgets, deriving, drafting, scoring, studies, study_drafting
 from node.web.api.calls import CallRefused, Calls, Change, Running
 from node.web.confirmations import confirmation
 from node.web.dispatch import Handler, Unconfirmed, perform
@@ -43,6 +43,7 @@ HANDLERS: Mapping[str, Handler] = {
     "jobs.new": drafting.submit,
     "jobs.propose_draft": drafting.propose,
     "models.predict_here": scoring.predict,
+    "privacy.set_budget": budgets.set_first,
     "stats.ask": asking.ask,
     "stats.repeat": asking.repeat,
     "studies.amend": studies.amend,

@@ -43,7 +43,7 @@ ASKED_ELSEWHERE: Final = frozenset(
     (
         *("agreements.draft", "agreements.sign", "approvals.confirm", "contracts.deploy", "contracts.upgrade"),
         *("data.add", "data.erase", "data.exclude", "data.rebuild", "data.remove", "data.resume"),
-        *("data.drop_columns", "data.join"),
+        *("data.drop_columns", "data.join", "privacy.set_budget"),
         *("jobs.abandon", "jobs.approve", "linkages.approve", "linkages.propose", "member.purge", "permits.confirm"),
         *("requests.ask", "requests.grant", "requests.refuse", "sharing.authorize", "sharing.fetch"),
         *("programs.allow_task", "resources.offer_machine", "resources.withdraw"),

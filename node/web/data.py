@@ -23,6 +23,7 @@ from node.edge.rpc.data_shapes import GrantReview, ListedDataSet
 from node.edge.rpc.inbox_shapes import ids_of
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
+from node.web.budgets import never_budgeted
 from node.web.decisions import people
 from node.web.deriving import droppable_columns
 from node.web.opt_outs import opt_out_facts
@@ -90,6 +91,7 @@ async def lineage(member: Member, request: Request) -> PageData:
         "lineage": node,
         "is_paused": node["data"] in paused,
         "columns": await droppable_columns(request, status["org"], node["data"]),
+        "is_never_budgeted": node["data"] in await never_budgeted(request, member, status["org"]),
     }
     return PageData("lineage.html", "Lineage", facts, is_live=False)
 

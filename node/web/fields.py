@@ -55,6 +55,7 @@ LABELS: Final = {
     "comment": "Comment",
     "conditions": "Conditions",
     "cpu": "Cores",
+    "delta": "δ",
     "epsilon": "ε",
     "file": "File",
     "from_height": "From height",

@@ -1,7 +1,6 @@
 """Statistics pages: the studies, a study's plan and queries, and a query's result."""
 
 import asyncio
-import shlex
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
@@ -24,6 +23,7 @@ from node.app.text.member_lists import offline_members
 from node.base.errors import ExplainedError
 from node.base.threads import run_in_thread
 from node.web.approvals import offered_paths, usable_data_sets
+from node.web.budgets import never_budgeted
 from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of
 from node.web.pages import PageData
@@ -129,10 +129,11 @@ async def _approval(member: Member, request: Request, study: Study, org: str) ->
     if privacy := study["privacy"]:
         usable, budgets = await usable_data_sets(member, org), await member.privacy.show()
         budgeted = {budget["data"] for budget in budgets if budget["unit"] == privacy["unit"]}
-        command = "lepton privacy budget DATA_SET --epsilon EPSILON"
-        if privacy["unit"]:
-            command += f" --unit {shlex.quote(privacy['unit'])}"
-        return {"usable": [data for data in usable if data in budgeted], "paths": [], "budget_command": command}
+        return {
+            "usable": [data for data in usable if data in budgeted],
+            "paths": [],
+            "never_budgeted": await never_budgeted(request, member, org),
+        }
     paths = await asyncio.to_thread(offered_paths, request.app.state.folder) if may(request, "server.files") else []
     return {"usable": await usable_data_sets(member, org), "paths": paths}
 

@@ -17,7 +17,7 @@ from node.api.study.text import PRIVATE_LIMITS, RISKS
 from node.app.documents.auditfile import readable_audit
 from node.base.ml.accounting import cost_of
 from node.cli.main import lepton
-from node.core.permits import EgressPolicy
+from node.core.permits import EgressPolicy, Kind, Name
 from node.edge.rpc import OperatorRefusal, StudyOptions
 from node.engine.training.egress import study_violations
 from node.ledger.audit import rows as audit_rows
@@ -25,6 +25,8 @@ from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.studies import PrivacyLimit
 from tests.members.test_opt_out import owner
 from tests.members.test_web import dashboard
+from tests.members.test_web_access import signed_in
+from tests.members.test_web_protection import CHINESE, assert_chinese
 from tests.members.test_web_studies import confirmed
 from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import study_cluster
@@ -212,7 +214,7 @@ async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_
             done = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(m1.folder.root), *words])
             return " ".join(done.output.split())
 
-        assert "<code>lepton privacy budget DATA_SET --epsilon EPSILON --unit id</code>" in unready
+        assert "and you have none. An admin can add a data set." in unready
         assert all(PRIVATE_LIMITS in text and "ε = 4" in text and RISKS[0] not in text for text in (page, prompt))
         assert "Confirm that id identifies a person" in prompt
         assert "up to ε = 4 at δ = 1e-05, which is 50% of its budget" in prompt
@@ -229,6 +231,57 @@ async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_
         assert "90% of ε = 4 left" in await run("study", "list")
         assert f"count in study {study[:8]}" in await run("privacy", "show")
         assert 'href="/queries/' in (await browser.open("/data"))[2]
+
+
+async def test_only_an_admin_sets_a_budget_in_the_dashboard_and_only_the_first(tmp_path):
+    action, form = "/do/privacy.set_budget", {"name": "m1/registry", "epsilon": "8", "unit": "id"}
+    lineage = "/data/lineage?data=m1/registry"
+    async with (
+        study_cluster(1, analyst=False) as net,
+        dashboard(net.cluster) as (m1, login, admin),
+        owner(m1) as python,
+    ):
+        await add_rows(net.cluster, "m1/registry", table_of("m1"), tmp_path)
+        await add_rows(net.cluster, "m1/copy", table_of("m1"), tmp_path)
+        study = (await net.propose(PLAN | {"unit": "id"}, PrivacyLimit(LIMIT, "id"))).hex()
+        analyst = await signed_in(m1, login, "ann", roles=["analyst"])
+        approver = await signed_in(m1, login, "bob", roles=["approver"])
+
+        async def assert_refused():
+            for name in ("m1/registry", "registry", "m1/copy"):
+                status, _, page = await admin.open(action, form | {"name": name, "epsilon": "9"})
+                assert (status, "has never had a privacy budget" in page) == (422, True)
+            assert action not in (await admin.open(lineage))[2]
+
+        for path in (f"/studies/{study}", lineage):
+            assert action in (await admin.open(path))[2]
+            assert "“Review the budget” needs the role admin." in (await approver.open(path))[2]
+        assert 'name="unit" value="id"' in (await admin.open(f"/studies/{study}"))[2]
+        assert [(await user.open(action, form))[0] for user in (analyst, approver)] == [403, 403]
+        for entries in ({}, {"epsilon": "0"}, {"delta": "1"}, {"unit": "di"}):
+            status, _, page = await admin.open(action, form | entries, **CHINESE)
+            assert status == (422 if entries else 200)
+            assert_chinese(page)
+        assert await python.privacy.show() == []
+
+        assert "ε = 8, δ = 1e-05 per person (id)" in await confirmed(admin, "privacy.set_budget", form)
+        assert "Approve with this data set" in (await approver.open(f"/studies/{study}"))[2]
+        await confirmed(approver, "studies.approve", {"study": study, "data_set": "m1/registry"})
+        assert net.read("m1", "study", study=study)["state"] == "active"
+
+        await assert_refused()
+        assert [budget["limit"] for budget in await python.privacy.show()] == [cost_of(8)]
+
+        assert f"/studies/{study}/ask/" in (await admin.open(f"/studies/{study}"))[2]
+        await python.data.exclude("registry", column="id", ids=["m1-0"])
+        paused = (await admin.open(f"/studies/{study}"))[2]
+        assert (f"/studies/{study}/ask/" in paused, "Accept and resume" in paused) == (False, True)
+        assert "/do/stats.ask" not in (await admin.open(f"/studies/{study}/ask/count"))[2]
+
+        await python.permits.stop(Name.of(Kind.BUDGET, "m1/registry").id)
+        await assert_refused()
+        await python.privacy.remove_budget("registry")
+        await assert_refused()
 
 
 async def test_a_version_that_an_exclusion_rewrote_is_refused_until_it_is_exported_again(tmp_path):

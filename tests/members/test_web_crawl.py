@@ -105,6 +105,7 @@ def typed_forms(network):
             "id_columns[]": "nid",
             "ids_max": "1000",
         },
+        "privacy.set_budget": {"name": f"{OWNER}/patients", "epsilon": "8"},
         "sharing.authorize": {"name": "visits", "to": RECIPIENT, "accept[]": "purpose-differs"},
         "studies.approve": {"study": network.ids["study"], "data": "data/rows.csv"},
     }

@@ -97,7 +97,7 @@ def unprivate_work(journal: Journal, data: str, users: dict[Name, list[OrgId]]) 
     """Those of `work_users` that a budget on the data set would block."""
     permits = [permit for permit in journal.permits(Kind.JOB, Kind.STUDY) if permit.name in users]
     blocked = [permit for permit in permits if data in permit.data and permit.limit is None]
-    return [f"{label_of(permit.name)} ({permit.title})" for permit in blocked]
+    return [Message(label_of(permit.name), f" ({permit.title})") for permit in blocked]
 
 
 def changed_work(before: dict[Name, list[OrgId]], reach: Reach) -> Iterator[str]:

@@ -3,8 +3,8 @@
 from typing import Final
 
 from node.app.operations.arguments import Accept, Id, Number, Text
-from node.app.operations.roles import APPROVER, Rule
-from node.app.operations.row import Method, Operation, Read
+from node.app.operations.roles import ADMIN, APPROVER, Rule
+from node.app.operations.row import Form, Method, Operation, Read
 
 ROWS: Final = (
     Operation(
@@ -106,5 +106,12 @@ ROWS: Final = (
         APPROVER,
         "ledger",
         Read("What approving a job would charge to a budget.", str, {"job": Id}, {"data_set": Text}),
+    ),
+    # Only a data set's first budget.
+    Operation(
+        "privacy.set_budget",
+        ADMIN,
+        "records",
+        form=Form({"name": Text, "epsilon": float}, {"delta": float, "unit": Text}),
     ),
 )
