@@ -34,6 +34,7 @@ def handler_parameters(handler):
         drafting.submit: (drafting._change, row_worker.draft, Jobs.draft),
         drafting.propose: (drafting._change, row_worker.draft, Jobs.draft),
         studies.amend: (Studies.amend,),
+        studies.refresh: (Studies.refresh,),
         study_drafting.submit: (study_drafting._change, Studies.draft),
         study_drafting.propose: (study_drafting._change, Studies.draft),
         scoring.predict: (row_worker.predict, Models.predict),

@@ -70,7 +70,7 @@ def test_a_page_shows_a_blocked_querys_advice_without_options():
     chinese = Translations("zh").message(with_page_advice(str(usual)))
 
     assert re.findall("[a-z-]+", chinese) == ["cohort-size", "oldest"]
-    assert Translations("en").message(with_page_advice(str(other))).endswith("exclude them with “where”.")
+    assert Translations("en").message(with_page_advice(str(other))).endswith("exclude them with “Conditions”.")
 
 
 def test_a_missing_consent_is_translated_but_gets_no_code():
