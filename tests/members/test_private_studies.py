@@ -23,6 +23,7 @@ from node.engine.training.egress import study_violations
 from node.ledger.audit import rows as audit_rows
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.studies import PrivacyLimit
+from node.web import pages
 from tests.members.test_opt_out import owner
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in
@@ -233,7 +234,8 @@ async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_
         assert 'href="/queries/' in (await browser.open("/data"))[2]
 
 
-async def test_only_an_admin_sets_a_budget_in_the_dashboard_and_only_the_first(tmp_path):
+async def test_only_an_admin_sets_a_budget_in_the_dashboard_and_only_the_first(tmp_path, monkeypatch):
+    monkeypatch.setattr(pages, "FRESH_S", 0)
     action, form = "/do/privacy.set_budget", {"name": "m1/registry", "epsilon": "8", "unit": "id"}
     lineage = "/data/lineage?data=m1/registry"
     async with (
