@@ -61,6 +61,8 @@ from node.ledger.contracts.training import JobView, why_not_used
 from node.ledger.system import later_ms
 
 SPLIT_KEY_BYTES = 32
+AWAITS_START_MS = 120_000
+"""How long an approved job's data stays decrypted, and its worker running, if the job doesn't start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +100,7 @@ class ApprovedRows:
         """For each job with a plain file: the file's inode, size and mtime when its contents were last checked."""
         self._hints: dict[Digest, tuple[str, ...]] = {}
         """Those of the approval whose rows a job opened last."""
+        self._awaited_until_ms: dict[Digest, int] = {}
         self._lock = threading.Lock()
 
     def why_not(self, job: JobView) -> str | None:
@@ -133,9 +136,17 @@ class ApprovedRows:
         """Whether the ledger has this member's approval of an open job or study, but the journal has none in force."""
         return is_unconfirmed(Shown(self._org, self._state, self._gate.journal.read()), id_)
 
-    def deleted(self) -> list[Digest]:
-        """The jobs, studies and task items whose decrypted data is still open, although it was deleted or retired."""
-        return [id_ for id_, opened in tuple(self._open.items()) if self._is_gone(opened) or self._has_ended(id_)]
+    def unwanted(self) -> list[Digest]:
+        """The jobs, studies and task items whose data is still decrypted, but deleted, retired or no longer awaited."""
+        return [
+            id_
+            for id_, opened in tuple(self._open.items())
+            if self._is_gone(opened) or self._has_ended(id_) or self._has_waited(id_)
+        ]
+
+    def await_start(self, job: Digest) -> None:
+        """Keep the data of an approval for a while, so that the worker which has checked it can go on to train."""
+        self._awaited_until_ms[job] = self._gate.clock.now().mono_ms + AWAITS_START_MS
 
     async def path(self, job: Digest) -> Path:
         shown = training.job(view(self._state, training.CONTRACT), job)
@@ -250,6 +261,10 @@ class ApprovedRows:
         """Another member's opt-out comes without a block, at which a running job would notice it."""
         return any(self.status(kind, id_).condition is Condition.ENDED for kind in (Kind.JOB, Kind.STUDY))
 
+    def _has_waited(self, job: Digest) -> bool:
+        until_ms = self._awaited_until_ms.get(job)
+        return until_ms is not None and self._gate.clock.now().mono_ms >= until_ms
+
     async def _open_rows(
         self, shown: JobView | studies.StudyView, output: Output, advice: str = ""
     ) -> tuple[Path, Selection]:
@@ -295,6 +310,7 @@ class ApprovedRows:
 
     def _decrypted_path(self, job: Digest, chosen: SelectedDataSet, *, as_utf_8: bool = False) -> Path:
         with self._lock:
+            self._awaited_until_ms.pop(job, None)
             opened = self._open.get(job)
             if opened is not None and chosen.root not in (None, opened.root):
                 # A review of other data has used the same id.
@@ -310,6 +326,7 @@ class ApprovedRows:
     def _release(self, job: Digest) -> None:
         self._checked.pop(job, None)
         self._hints.pop(job, None)
+        self._awaited_until_ms.pop(job, None)
         with self._lock:
             opened = self._open.pop(job, None)
         if opened is not None:

@@ -68,10 +68,10 @@ class ConsentUpkeep(Capability):
             self.recheck()
             if poll % POLLS_PER_LINK_CHECK == 0:
                 self.recheck_links()
-            for id_ in self.gate.rows.deleted():
+            for id_ in self.gate.rows.unwanted():
                 await self.evict(id_)
                 # Meanwhile, a study may have resumed with another version.
-                if id_ in self.gate.rows.deleted():
+                if id_ in self.gate.rows.unwanted():
                     await self.gate.rows.release(id_)
             await self._request_block()
             await asyncio.sleep(POLL_S)

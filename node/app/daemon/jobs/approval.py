@@ -209,9 +209,10 @@ class Approvals:
                 await asyncio.to_thread(
                     self._keep, job, approve, replace(selection, notes=tuple(map(pack, statistics.notes))), run
                 )
-            finally:
-                # Others may approve late or never, so don't keep the data decrypted until the job starts.
+            except BaseException:
                 await self._rows.release(job.id)
+                raise
+            self._rows.await_start(job.id)
         return PreparedApproval(approve, self._notes(job, statistics, charge))
 
     async def data_set_notes(self, job: JobView, data: str, basis: bytes) -> list[str]:

@@ -90,6 +90,7 @@ class Desk:
             root=ROOT, number=1, order=(1, 1), copy_of=None, transaction=None, received=SimpleNamespace(basis=asked)
         )
         self.open: set[Digest] = set()
+        self.awaited: set[Digest] = set()
         """Jobs whose rows lie open."""
         self.outside: dict[str, str] = {}
         """What the learning process answers."""
@@ -115,6 +116,9 @@ class Desk:
 
     async def release(self, job: Digest) -> None:
         self.open.discard(job)
+
+    def await_start(self, job: Digest) -> None:
+        self.awaited.add(job)
 
     async def close(self, job):
         """There is no worker."""
@@ -142,12 +146,13 @@ async def test_a_grant_to_download_is_none_to_train():
         await Desk().used()
 
 
-async def test_the_rows_do_not_lie_open_until_the_others_have_approved():
+async def test_an_approval_leaves_no_rows_open_without_a_time_limit():
     desk = Desk()
     desk.bench.call("ada", "authorize", Authorize("ada/rows", OrgId("bob")), contract=SHARING)
     await desk.used()
 
-    assert desk.open == set()
+    assert len(desk.open) == 1
+    assert desk.open == desk.awaited
 
 
 async def test_an_authorisation_lets_train_whatever_the_data_were_fetched_on():

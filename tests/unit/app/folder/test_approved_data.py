@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.datasets.approved_data import AWAITS_START_MS, ApprovedRows
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_approvals import keep_approval
 from node.app.folder.commitments import commit_file
@@ -35,10 +35,11 @@ class Desk:
         self.folder = Folder(root)
         self.bench = ContractBench(TRAINING, (ORG, "bob"))
         self.job, _ = self.bench.call(ORG, "propose", JobTerms("heart", "p", (), 1, 1, b"{}"))
+        self.now_ms = 0
         self.rows = self.started()
 
     def now(self) -> Instant:
-        return Instant(0, 0)
+        return Instant(self.now_ms, self.now_ms)
 
     def vault(self):
         return vault_of(self.folder, ORG, [held_key(KeyName.DATA, 1, bytes(range(32)))])
@@ -77,6 +78,21 @@ async def test_a_version_of_the_vault_is_read_through_a_link_and_is_on_no_disk(d
     await desk.rows.release(desk.job)
     await desk.rows.release(desk.job)
     assert not path.parent.exists()
+
+
+@pytest.mark.parametrize("starts", [False, True])
+async def test_an_approvals_data_stays_open_only_if_the_job_starts_soon(desk: Desk, starts):
+    path = await desk.rows.choose(desk.job, SelectedDataSet("ada/patients", 1))
+    desk.approve(SelectedDataSet("ada/patients", 1))
+    desk.rows.await_start(desk.job)
+    desk.now_ms = AWAITS_START_MS - 1
+    assert desk.rows.unwanted() == []
+    if starts:
+        assert await desk.rows.path(desk.job) == path
+
+    desk.now_ms = AWAITS_START_MS
+
+    assert desk.rows.unwanted() == ([] if starts else [desk.job])
 
 
 async def test_without_in_memory_files_the_error_names_macos_and_the_alternative(desk: Desk, monkeypatch):
