@@ -253,6 +253,8 @@ async def test_only_an_assigned_analyst_gets_a_jobs_model_and_exact_metrics(tmp_
         for browser, is_assigned in ((ann, True), (ben, False)):
             page, comparison = [(await browser.open(path))[2] for path in (f"/jobs/{job}", f"/jobs/compare?job={job}")]
             assert [", this member" in page, "/models/" in page, "local%3A" in comparison] == [is_assigned] * 3
-            assert ('<td class="wide">0.' in (await browser.open("/jobs/models"))[2]) == is_assigned
+            models = (await browser.open("/jobs/models"))[2]
+            own_score = re.search(r'<td>[\d.]+ <span class="quiet">AUC</span></td>', models)
+            assert (own_score is not None) == is_assigned
             async with raw(browser, f"GET /jobs/{job}/models/1") as (status, _):
                 assert status == (200 if is_assigned else 403)
