@@ -231,7 +231,7 @@ async def test_one_command_stops_all_use(tmp_path):
             assert "<option>m1/persons</option>" in (await browser.open("/permits"))[2]
             _, _, page = await browser.confirm("/do/permits.stop_data", {"name": "m1/persons", "why": "ended"})
 
-        assert f"stopped study {net.id.hex()[:8]}" in page
+        assert f"Stopped study {net.id.hex()[:8]}" in page
         await cluster.until(lambda: not any(is_granted(cluster, id_) for id_ in ended))
         left = [(permit["kind"], permit["data"]) for permit in await member.permits.list()]
         assert left == [("rule", ["m1/persons", "m1/visits"]), ("grant", ["m1/visits"])]
