@@ -49,8 +49,6 @@ def test_a_command_loads_no_other_command():
         "common",
         "consent",
         "consent.review",
-        "daemon",
-        "datasets",
         "datasets.table",
         "jobs",
         "jobs.actions",
