@@ -49,7 +49,7 @@ def test_a_command_loads_no_other_command():
         "common",
         "consent",
         "consent.review",
-        "datasets.table",
+        "daemon",
         "jobs",
         "jobs.actions",
         "jobs.boosting",
