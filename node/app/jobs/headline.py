@@ -56,7 +56,10 @@ def _result(job: Job) -> Mapping[str, Any] | None:
 
 
 def _best_so_far(job: Job) -> Mapping[str, Any] | None:
-    """The model that a stop would make the result. A score that no other member knows selects none: then the latest."""
+    """The model that a stop would make the result.
+
+    If only this member knows the scores, they select no model, so this returns the latest one.
+    """
     scored = [(entry, score) for entry in job["figures"] if entry["is_complete"] and (score := score_of(job, entry))]
     if not scored:
         return None
