@@ -3,7 +3,7 @@
 import asyncio
 import json
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,9 +13,9 @@ import psutil
 
 from node.app.folder.settings import Folder
 from node.app.practice.processes import LOG, ProcessCluster
-from node.base.types import Digest, Height, OrgId
+from node.base.types import Digest, Height, OrgId, Transaction
 from node.edge.storage import SqliteReader
-from tests.tools.soak.operators import lepton
+from tests.tools.soak.machines import Machines
 from tests.tools.soak.watch import WARM_UP_BLOCKS, Sample, Slope
 
 MEMORY_MB_PER_1000_BLOCKS_MAX = 0.5
@@ -55,12 +55,7 @@ def acknowledged_once(
     A member that was wiped came back by a snapshot, and has no transactions of the blocks below it.
     """
     name = "acknowledged once"
-    seen: Counter[bytes] = Counter()
-    with closing(_reader(cluster, cluster.orgs[0])) as reader:
-        for height in range(1, reader.height() + 1):
-            certified = reader.block(Height(height))
-            assert certified is not None, "no height is missing below the head"
-            seen.update(transaction.id for transaction in certified.block.transactions)
+    seen = Counter(transaction.id for transaction in _transactions(cluster))
     twice = [id_ for id_, count in seen.items() if count > 1]
     lost = [id_ for id_ in acknowledged if id_ not in seen]
     moved = 0
@@ -73,6 +68,26 @@ def acknowledged_once(
                 moved += found != (height if height >= base else None)
     says = f"{len(acknowledged)} acknowledged, {len(lost)} lost, {len(twice)} twice, {moved} elsewhere than said"
     return Check(name, bool(acknowledged) and not lost and not twice and not moved, says)
+
+
+def failures_are_true(cluster: ProcessCluster, failed: Collection[bytes], unknown: Collection[bytes]) -> Check:
+    """No payload is in the chain whose submission failed without saying that its outcome is unknown."""
+    committed = {transaction.body.payload for transaction in _transactions(cluster)}
+    misled = committed.intersection(failed)
+    says = (
+        f"{len(misled)} of {len(failed)} failed submissions took effect, "
+        f"and {len(committed.intersection(unknown))} of {len(unknown)} with an unknown outcome"
+    )
+    return Check("failures are true", not misled, says)
+
+
+def _transactions(cluster: ProcessCluster) -> Iterator[Transaction]:
+    """All that are in the first member's chain."""
+    with closing(_reader(cluster, cluster.orgs[0])) as reader:
+        for height in range(1, reader.height() + 1):
+            certified = reader.block(Height(height))
+            assert certified is not None, "no height is missing below the head"
+            yield from certified.block.transactions
 
 
 def _reader(cluster: ProcessCluster, org: OrgId) -> SqliteReader:
@@ -115,14 +130,14 @@ def memory_flat(slopes: Sequence[Slope]) -> Check:
     return Check("memory flat", worst.mb_per_1000_blocks <= MEMORY_MB_PER_1000_BLOCKS_MAX, says)
 
 
-async def chains_verify(cluster: ProcessCluster, orgs: Sequence[OrgId] | None = None) -> Check:
+async def chains_verify(cluster: Machines, orgs: Sequence[OrgId] | None = None) -> Check:
     """`lepton chain verify` at `orgs` (all); they give the same state root."""
     verifying = cluster.orgs if orgs is None else orgs
     room = asyncio.Semaphore(VERIFYING_MAX)
 
     async def verify(org: OrgId) -> tuple[int, str]:
         async with room:
-            said = await lepton(cluster.folder(org), "chain", "verify", "--json", timeout_s=VERIFY_S_MAX)
+            said = await cluster.lepton(org, "chain", "verify", "--json", timeout_s=VERIFY_S_MAX)
             return said.code, said.err if said.code else said.out
 
     results = await asyncio.gather(*(verify(org) for org in verifying))

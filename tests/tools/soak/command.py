@@ -15,15 +15,18 @@ from node.base.errors import EXPLAINED
 from tests.tools import ROOT
 from tests.tools.soak.membership import grow_and_shrink
 from tests.tools.soak.plan import FaultKind
-from tests.tools.soak.run import soak
+from tests.tools.soak.run import Order, soak
 from tests.tools.soak.screen import Screen, as_json, show_outcome
+from tests.tools.soak.work import KINDS
 
 DESCRIPTION = """\
-Runs real daemons under load with random faults. Exit code 0 only if they agree at the end and nothing was lost.
+Runs real daemons with random, overlapping faults, during transactions, a secure job, a study and a transfer.
+Exit code 0 only if `status` and `doctor` name each fault, all work goes on after it, and nothing is lost or wrong.
 
 scripts/search soak                                      four daemons, five minutes, all kinds of faults
 scripts/search soak --minutes 30 --members 16 --seed 3   more daemons, longer, with other faults
 scripts/search soak --minutes 2 --faults kill disk-full  only some kinds of faults
+scripts/search soak --minutes 30 --work --faults         only transactions, for enough blocks to judge the memory
 scripts/search soak --membership 7 --minutes 15          one daemon grows to seven and shrinks to one, under load
 scripts/search soak --json soak.json                     also write the report to a JSON file
 """
@@ -33,7 +36,7 @@ MINUTES = 5.0
 GROWN = 7
 MEMBERSHIP_MIN = 2
 MEMBERSHIP_MINUTES = 15.0
-RATE_PER_S = 20.0
+RATE_PER_S = 10.0
 """Submissions over all members, unless asked otherwise: as two cores carry beside everything else."""
 
 
@@ -57,10 +60,13 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--members", type=int, default=4, metavar="N", help="daemons, 4 or more (default: 4)")
     parser.add_argument("--seed", type=int, default=0, metavar="S", help="chooses the faults (default: 0)")
     parser.add_argument(
-        "--rate", type=float, default=RATE_PER_S, metavar="R", help="submissions a second (default: 20)"
+        "--rate", type=float, default=RATE_PER_S, metavar="R", help="submissions a second (default: 10)"
     )
     parser.add_argument(
         "--faults", nargs="*", choices=names, default=names, help="kinds of faults (default: all; without a name: none)"
+    )
+    parser.add_argument(
+        "--work", nargs="*", choices=KINDS, default=list(KINDS), help="joint work (default: all; without a name: none)"
     )
     parser.add_argument(
         "--membership",
@@ -96,15 +102,8 @@ async def _run(options: argparse.Namespace, clusters: Path) -> int:
     members = options.members if options.membership is None else options.membership
     with Screen(console) as screen:
         if options.membership is None:
-            outcome = await soak(
-                root,
-                members=members,
-                seconds=options.minutes * 60,
-                seed=options.seed,
-                rate_per_s=options.rate,
-                kinds=options.faults,
-                screen=screen,
-            )
+            order = Order(members, options.minutes * 60, options.seed, options.rate, options.faults, options.work)
+            outcome = await soak(root, order, screen)
         else:
             outcome = await grow_and_shrink(
                 root,

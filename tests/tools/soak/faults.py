@@ -1,36 +1,37 @@
-"""Performs episodes of faults on running daemons, heals them, and waits until everything goes on.
+"""Performs episodes of faults on running daemons, heals them, and waits until the ledger goes on.
 
 The full disk is the process's own limit for the size of files (RLIMIT_FSIZE), set to nothing while it runs: every write
 that makes a file longer fails, as on a full disk, without privileges and without harm to anybody else.
-The hung disk is strace, which delays every sync of the daemon. It lasts until `status` and `doctor` have named it.
+The hung disk is strace, which delays every sync of the daemon.
 """
 
 import asyncio
-import json
 import os
 import resource
 import sys
+from collections.abc import AsyncIterator, Iterable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
-from itertools import combinations
+from itertools import product
 
 import psutil
 
 from node.app.folder.settings import Folder
-from node.app.practice.processes import ClusterError, ProcessCluster, wipe
+from node.app.practice.processes import ClusterError, wipe
 from node.base.types import OrgId
 from node.edge.rpc import OperatorError
-from node.edge.rpc.types import PROGRESS_AREA
-from tests.tools.soak.operators import COMMAND_S_MAX, lepton
-from tests.tools.soak.plan import Episode, FaultKind
+from node.edge.rpc.shapes import Status
+from tests.tools.soak.diagnosis import Truth, diagnose
+from tests.tools.soak.machines import Machines
+from tests.tools.soak.operators import Operators
+from tests.tools.soak.plan import Episode, Fault, FaultKind
 from tests.tools.soak.wires import Wires
 from tests.tools.strace import tracing
 
-RECOVERED_S_MAX = 120.0
+RECOVERED_S_MAX = 180.0
 """For the restart, the links, catching up and one block more, on a machine with other work."""
 GIVES_UP_S_MAX = 30.0
 """A daemon whose disk is full ends within this."""
-NOTICES_S_MAX = 120.0
-"""A daemon whose disk hangs says so within this."""
 HANG_SYNCS = ("-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:delay_enter=600s")
 POLL_S = 0.1
 DISK_FULL_CODE = 1
@@ -41,72 +42,143 @@ KEYS = ("node", "tls", "data")
 class Faults:
     """Strikes the members of one network."""
 
-    cluster: ProcessCluster
+    cluster: Machines
     wires: Wires
     errors: list[str] = field(default_factory=list)
     """What did not go as it must, in words."""
+    misdiagnoses: list[str] = field(default_factory=list)
+    diagnoses: int = 0
+    _truth: Truth = field(default_factory=Truth)
 
-    async def perform(self, episode: Episode) -> float:
-        """Strike, wait, heal, and wait until all go on; how many seconds that last took. Raises `ClusterError`."""
-        await self._strike(episode)
-        await asyncio.sleep(episode.lasts_s)
-        self._heal(episode)
-        since = asyncio.get_running_loop().time()
-        await self._recovered(episode)
-        return asyncio.get_running_loop().time() - since
+    async def suffer(self, episode: Episode) -> None:
+        """Strike with each fault, check its diagnosis, wait, and heal the last one first. Raises `ClusterError`."""
+        async with AsyncExitStack() as in_force:
+            for fault in episode.faults:
+                await in_force.enter_async_context(self._struck(fault, episode.number))
+                await self._diagnose(f"during {fault} in episode {episode.number}", fault)
+            await asyncio.sleep(episode.lasts_s)
 
-    async def _strike(self, episode: Episode) -> None:
-        match episode.kind:
-            case FaultKind.KILL | FaultKind.MANY:
-                for org in episode.orgs:
-                    self.cluster.kill(org)
-            case FaultKind.WIPE:
-                for org in episode.orgs:
-                    self.cluster.kill(org)
-                    wipe(Folder(self.cluster.folder(org)))
-            case FaultKind.ROTATE:
-                for org in episode.orgs:
-                    await self._rotate(org, KEYS[episode.number % len(KEYS)])
-            case FaultKind.STOP:
-                for org in episode.orgs:
-                    self.cluster.pause(org)
-            case FaultKind.DISK_FULL:
-                await asyncio.gather(*(self._fill(org) for org in episode.orgs))
-            case FaultKind.HUNG_DISK:
-                for org in episode.orgs:
-                    await self._hang(org)
-            case FaultKind.CUT:
-                self.wires.cut(*episode.orgs)
-            case FaultKind.RESET:
-                self.wires.reset(*episode.orgs)
-            case FaultKind.SLOW:
-                one, other = episode.orgs
-                self.wires.slow(one, other, episode.delay_s)
-            case FaultKind.ISOLATE:
-                for one, other in combinations(self.cluster.orgs, 2):
-                    if (one in episode.orgs) != (other in episode.orgs):
-                        self.wires.cut(one, other)
+    async def recover(self, episode: Episode) -> None:
+        """Wait until all are linked, vote, and have a block after the faults. Raises `ClusterError`."""
+        heights = await asyncio.gather(*map(self._height, self.cluster.orgs))
 
-    def _heal(self, episode: Episode) -> None:
-        match episode.kind:
+        def goes_on(status: Status) -> bool:
+            is_linked = all(peer["connected"] for peer in status["peers"])
+            return is_linked and status["votes"] and status["height"] > max(heights)
+
+        await self.cluster.until(
+            lambda statuses: all(map(goes_on, statuses.values())),
+            f"all members to go on after episode {episode.number} ({episode})",
+            RECOVERED_S_MAX,
+        )
+
+    async def check_all_is_well(self, episode: Episode) -> None:
+        """Check that the diagnosis does not outlive the faults."""
+        await self._diagnose(f"after episode {episode.number} ({episode})", episode.faults[-1])
+
+    async def _diagnose(self, when: str, fault: Fault) -> None:
+        """At one member that was struck, and at one that was not."""
+        orgs = self.cluster.orgs
+        struck = [org for org in orgs if org in fault.orgs]
+        witnesses = [org for org in orgs if org not in fault.orgs and self._truth.answers(org)]
+        for org in (*struck[:1], *witnesses[:1]):
+            wrong = await diagnose(self.cluster, self._truth, org)
+            self.misdiagnoses += [f"{when}: {error}" for error in wrong]
+            self.diagnoses += 1
+
+    def _struck(self, fault: Fault, number: int) -> AbstractAsyncContextManager[None]:
+        match fault.kind:
             case FaultKind.KILL | FaultKind.MANY | FaultKind.WIPE | FaultKind.DISK_FULL:
-                for org in episode.orgs:
-                    self.cluster.launch(org)
+                return self._ended(fault)
             case FaultKind.STOP:
-                for org in episode.orgs:
-                    self.cluster.resume(org)
-            case _:
-                self.wires.heal()
+                return self._paused(fault)
+            case FaultKind.HUNG_DISK:
+                return self._hung(*fault.orgs)
+            case FaultKind.CLOCK:
+                return self._stepped(*fault.orgs, fault.seconds)
+            case FaultKind.ROTATE:
+                return self._rotated(*fault.orgs, KEYS[number % len(KEYS)])
+            case FaultKind.VISIT:
+                return self._visited(*fault.orgs)
+            case FaultKind.CUT | FaultKind.RESET | FaultKind.SLOW:
+                return self._miswired(fault, [fault.orgs])
+            case FaultKind.ISOLATE | FaultKind.SPLIT:
+                others = [org for org in self.wires.addresses if org not in fault.orgs]
+                return self._miswired(fault, product(fault.orgs, others))
 
-    async def _rotate(self, org: OrgId, key: str) -> None:
-        """What its operator would type, while the daemon runs under load."""
-        try:
-            said = await lepton(self.cluster.folder(org), "keys", "rotate", key)
-        except TimeoutError:
-            self.errors.append(f"{org} did not renew its {key} key within {COMMAND_S_MAX:g} s")
-            return
-        if said.code:
-            self.errors.append(f"{org} could not renew its {key} key: {said.err.strip()}")
+    @asynccontextmanager
+    async def _ended(self, fault: Fault) -> AsyncIterator[None]:
+        for org in fault.orgs:
+            if fault.kind is FaultKind.DISK_FULL:
+                await self._fill(org)
+            else:
+                self.cluster.kill(org)
+            if fault.kind is FaultKind.WIPE:
+                wipe(Folder(self.cluster.folder(org)))
+        self._truth.down |= set(fault.orgs)
+        yield
+        self._truth.down -= set(fault.orgs)
+        for org in fault.orgs:
+            self.cluster.launch(org)
+
+    @asynccontextmanager
+    async def _paused(self, fault: Fault) -> AsyncIterator[None]:
+        for org in fault.orgs:
+            self.cluster.pause(org)
+            self._truth.paused.add(org)
+        yield
+        for org in fault.orgs:
+            self.cluster.resume(org)
+            self._truth.paused.remove(org)
+
+    @asynccontextmanager
+    async def _hung(self, org: OrgId) -> AsyncIterator[None]:
+        async with tracing(self.cluster.pid(org), "-o", os.devnull, *HANG_SYNCS):
+            self._truth.hung.add(org)
+            yield
+            self._truth.hung.remove(org)
+
+    @asynccontextmanager
+    async def _stepped(self, org: OrgId, step_s: float) -> AsyncIterator[None]:
+        self.cluster.set_clock(org, step_s)
+        self._truth.stepped.add(org)
+        yield
+        self.cluster.set_clock(org, 0)
+        self._truth.stepped.remove(org)
+
+    @asynccontextmanager
+    async def _rotated(self, org: OrgId, key: str) -> AsyncIterator[None]:
+        await self._operators().type(org, "keys", "rotate", key)
+        yield
+
+    @asynccontextmanager
+    async def _visited(self, org: OrgId) -> AsyncIterator[None]:
+        """The newcomer is killed as soon as `network leave` returns, so the others must no longer need it."""
+        await self._operators().admit(org)
+        yield
+        await self.cluster.until(lambda statuses: statuses[org]["votes"], f"{org} to vote", RECOVERED_S_MAX, [org])
+        await self._operators().type(org, "network", "leave", "--yes")
+        self.cluster.forget(org)
+
+    @asynccontextmanager
+    async def _miswired(self, fault: Fault, ends: Iterable[tuple[OrgId, ...]]) -> AsyncIterator[None]:
+        pairs = set(map(frozenset, ends)) - self._truth.cut
+        for one, other in pairs:
+            if fault.kind is FaultKind.SLOW:
+                self.wires.slow(one, other, fault.seconds)
+            elif fault.kind is FaultKind.RESET:
+                self.wires.reset(one, other)
+            else:
+                self.wires.cut(one, other)
+        if fault.kind is not FaultKind.SLOW:
+            self._truth.cut |= pairs
+        yield
+        # That also heals the wires of an earlier fault, which ends at the same moment.
+        self.wires.heal()
+        self._truth.cut.clear()
+
+    def _operators(self) -> Operators:
+        return Operators(self.cluster, self._truth.unable(self.cluster.orgs))
 
     async def _fill(self, org: OrgId) -> None:
         """No file of the daemon can grow any more: it must end by itself, with the exit code of an error."""
@@ -125,35 +197,6 @@ class Faults:
             await asyncio.sleep(POLL_S)
         if code != DISK_FULL_CODE:
             self.errors.append(f"{org} ended with {code} when its disk was full, not with {DISK_FULL_CODE}")
-
-    async def _hang(self, org: OrgId) -> None:
-        """No sync of the daemon returns: its status and its doctor must name that cause."""
-        async with tracing(self.cluster.pid(org), "-o", os.devnull, *HANG_SYNCS):
-            await self.cluster.until(
-                lambda statuses: bool(statuses[org]["problems"][PROGRESS_AREA]) and not statuses[org]["votes"],
-                f"the status of {org} to name its hung disk",
-                NOTICES_S_MAX,
-                [org],
-            )
-            said = await lepton(self.cluster.folder(org), "doctor", "--json")
-            if PROGRESS_AREA not in {finding["area"] for finding in json.loads(said.out)["findings"]}:
-                self.errors.append(f"the doctor of {org} did not name its hung disk")
-
-    async def _recovered(self, episode: Episode) -> None:
-        """Everybody is linked, and above the height that the highest had when the fault ended."""
-        goal = 1 + await self._highest()
-        await self.cluster.until(
-            lambda statuses: all(
-                status["height"] >= goal and all(peer["connected"] for peer in status["peers"])
-                for status in statuses.values()
-            ),
-            f"all members to go on after episode {episode.number} ({episode.kind.value} of {', '.join(episode.orgs)})",
-            RECOVERED_S_MAX,
-        )
-
-    async def _highest(self) -> int:
-        heights = await asyncio.gather(*(self._height(org) for org in self.cluster.orgs))
-        return max(heights)
 
     async def _height(self, org: OrgId) -> int:
         try:

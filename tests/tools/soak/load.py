@@ -1,21 +1,19 @@
 """Submits transactions at every member, and remembers each answer.
 
-A submission that was told "final" must stand in the chain exactly once, for ever. One whose daemon died under it was
-told nothing: it may stand there or not.
+A submission that was told "final" must stand in the chain exactly once, for ever. One that was told that its outcome
+is unknown may stand there or not. One that failed with any other error must not, because its user would repeat it.
 """
 
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from node.app.practice.processes import ProcessCluster
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId
-from node.edge.rpc import OperatorError
+from node.edge.rpc import OperatorClient, OperatorError, OutcomeUnknown
 from node.ledger.contracts.sharing import Register
 
 SUBMITTERS = 2
@@ -35,8 +33,10 @@ class Load:
     """Between two submissions of one submitter."""
     acknowledged: dict[bytes, int] = field(default_factory=dict)
     """Transaction id -> the height that its member named."""
-    unknown: int = 0
-    """Told nothing in time, or their daemon went away."""
+    unknown: set[bytes] = field(default_factory=set)
+    """The payloads that were still pending, or were told that their outcome is unknown."""
+    failed: set[bytes] = field(default_factory=set)
+    """The payloads that got any other error."""
     refused: Counter[str] = field(default_factory=Counter)
     """Final, and refused by the contract: there must be none."""
     _numbers: Counter[OrgId] = field(default_factory=Counter)
@@ -72,25 +72,28 @@ class Load:
     async def _submit(self, org: OrgId) -> None:
         while org in self._on:
             async with self.cluster.client(org) as client:
-                with self._counted_as_unknown():
-                    while org in self._on:
-                        outcome = await client.submit("sharing", "register", self._next(org), wait_s=FINAL_S_MAX)
-                        if outcome.final and outcome.accepted:
-                            self.acknowledged[outcome.transaction] = outcome.height
-                        elif outcome.final:
-                            self.refused[outcome.code] += 1
-                        else:
-                            self.unknown += 1
-                        await asyncio.sleep(self.pause_s)
+                while org in self._on and await self._submit_one(client, self._next(org)):  # noqa: ASYNC110
+                    await asyncio.sleep(self.pause_s)
             if org in self._on:
                 await asyncio.sleep(AGAIN_S)
 
-    @contextmanager
-    def _counted_as_unknown(self) -> Iterator[None]:
+    async def _submit_one(self, client: OperatorClient, payload: bytes) -> bool:
+        """Returns whether the daemon has answered."""
         try:
-            yield
+            outcome = await client.submit("sharing", "register", payload, wait_s=FINAL_S_MAX)
+        except OutcomeUnknown:
+            self.unknown.add(payload)
+            return False
         except OperatorError:
-            self.unknown += 1
+            self.failed.add(payload)
+            return False
+        if outcome.final and outcome.accepted:
+            self.acknowledged[outcome.transaction] = outcome.height
+        elif outcome.final:
+            self.refused[outcome.code] += 1
+        else:
+            self.unknown.add(payload)
+        return True
 
     def _next(self, org: OrgId) -> bytes:
         """A registration that nobody made before, also not before the daemon was killed."""

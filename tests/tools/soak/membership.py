@@ -13,18 +13,17 @@ from itertools import pairwise
 from pathlib import Path
 
 from node.app.folder.settings import Folder
-from node.app.practice.processes import ClusterError, ProcessCluster
+from node.app.practice.processes import ClusterError
 from node.base.types import Height, OrgId
 from node.edge.storage import SqliteReader
 from tests.tools.soak import checks
 from tests.tools.soak.checks import Check
 from tests.tools.soak.load import SUBMITTERS, Load
-from tests.tools.soak.operators import Operators, voters
+from tests.tools.soak.machines import Machines
+from tests.tools.soak.operators import Operators
 from tests.tools.soak.outcome import SoakOutcome
 from tests.tools.soak.screen import Screen
 
-IN_FORCE_S_MAX = 240.0
-"""From the motion's passing: a newcomer starts and takes all blocks first, beside the others' load."""
 CUT_S_MAX = 30.0
 STANDSTILL_S_MAX = 15.0
 """Between two blocks: a daemon that starts takes a whole core for some seconds, and of two members both must agree."""
@@ -39,7 +38,7 @@ async def grow_and_shrink(
     Raises `ClusterError`, also when it takes longer than `seconds`.
     """
     since = time.monotonic()
-    cluster = ProcessCluster(root, ["m01"])
+    cluster = Machines(root, ["m01"])
     outcome = SoakOutcome()
     try:
         await asyncio.to_thread(cluster.found, "membership")
@@ -66,7 +65,7 @@ async def grow_and_shrink(
 class _Change:
     """Who comes and who goes."""
 
-    def __init__(self, cluster: ProcessCluster, outcome: SoakOutcome, screen: Screen) -> None:
+    def __init__(self, cluster: Machines, outcome: SoakOutcome, screen: Screen) -> None:
         self._cluster = cluster
         self._outcome = outcome
         self._screen = screen
@@ -79,19 +78,19 @@ class _Change:
         try:
             load.begin(first)
             for org in coming:
-                await self._timed(f"{org} comes", self._comes(org))
+                await self._timed(f"{org} comes", self._operators.admit(org))
                 load.begin(org)
-            most_voters = voters(await self._operators.seen(first))
+            most_voters = await self._operators.voters()
             for number, org in enumerate(reversed(coming)):
                 await load.end(org)
                 how = WAYS_OUT[number % len(WAYS_OUT)]
                 await self._timed(f"{org} goes: {how}", self._goes(org, how))
-            left = voters(await self._operators.seen(first))
+            left = await self._operators.voters()
             await load.finish()
         finally:
             await load.cancel()
         outcome = self._outcome
-        outcome.acknowledged, outcome.unknown = len(load.acknowledged), load.unknown
+        outcome.acknowledged, outcome.unknown = len(load.acknowledged), len(load.unknown)
         refused = ", ".join(f"{count} {code}" for code, count in load.refused.items())
         outcome.height, still_s = await asyncio.to_thread(_longest_standstill, self._cluster.folder(first))
         outcome.checks += [
@@ -110,21 +109,12 @@ class _Change:
         self._outcome.changes.append((what, took_s))
         self._screen.say(f"{len(self._outcome.changes):4}  {what}: in force {took_s:.1f} s later")
 
-    async def _comes(self, org: OrgId) -> None:
-        cluster, operators = self._cluster, self._operators
-        await asyncio.to_thread(cluster.enrol, org)
-        card = cluster.root / f"{org}.json"
-        await operators.type(org, "network", "apply", "--out", str(card))
-        cluster.launch(org)
-        await operators.decide("admit", str(card))
-        await operators.until(org, "member", IN_FORCE_S_MAX)
-
     async def _goes(self, org: OrgId, how: str) -> None:
         if how == "leave":
             await self._operators.type(org, "network", "leave", "--yes")
         else:
             await self._operators.decide(how, org)
-        await self._operators.until(org, "suspended" if how == "suspend" else "removed", IN_FORCE_S_MAX)
+        await self._operators.until(org, "suspended" if how == "suspend" else "removed")
         await self._cluster.until(
             lambda statuses: not any(peer["connected"] for peer in statuses[org]["peers"]),
             f"the links of {org} to be cut",

@@ -1,65 +1,51 @@
-"""Runs commands as the members' operators do, and passes motions with them."""
+"""Passes motions with the commands of the members' operators."""
 
 import asyncio
 import json
-import sys
-from dataclasses import dataclass
-from pathlib import Path
+from collections.abc import Collection
 from typing import Any
 
-from node.app.practice.processes import ClusterError, ProcessCluster
+from node.app.practice.processes import ClusterError
 from node.base.types import OrgId
 from node.edge.rpc import OperatorError
+from tests.tools.soak.machines import COMMAND_S_MAX, Machines
 
-COMMAND_S_MAX = 90.0
 POLL_S = 0.2
-
-
-@dataclass(frozen=True, slots=True)
-class Said:
-    """What a command printed, and its exit code."""
-
-    code: int
-    out: str
-    err: str
-
-
-async def lepton(folder: Path, *arguments: str, timeout_s: float = COMMAND_S_MAX) -> Said:
-    """Run one command for the member's folder. Raises `TimeoutError`; the command has ended then, too."""
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "node.cli", "--dir", str(folder), *arguments),
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    try:
-        async with asyncio.timeout(timeout_s):
-            out, err = await process.communicate()
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-    return Said(process.returncode or 0, out.decode(), err.decode())
+IN_FORCE_S_MAX = 240.0
+"""From the motion's passing: a newcomer starts and takes all blocks first, beside the others' load."""
 
 
 class Operators:
     """Decide who belongs to the network of these daemons."""
 
-    def __init__(self, cluster: ProcessCluster) -> None:
+    def __init__(self, cluster: Machines, absent: Collection[OrgId] = ()) -> None:
+        """The `absent` members are asked nothing."""
         self._cluster = cluster
+        self._absent = absent
+        self._first = next(org for org in cluster.orgs if org not in absent)
 
     async def type(self, org: str, *arguments: str) -> str:
         """A command that must succeed; what it printed. Raises `ClusterError`."""
         try:
-            said = await lepton(self._cluster.folder(org), *arguments)
+            said = await self._cluster.lepton(org, *arguments)
         except TimeoutError as error:
             raise ClusterError(f"{org}: lepton {' '.join(arguments)} took more than {COMMAND_S_MAX:g} s") from error
         if said.code:
             raise ClusterError(f"{org}: lepton {' '.join(arguments)} ended with {said.code}: {said.err.strip()}")
         return said.out
 
+    async def admit(self, org: OrgId) -> None:
+        """Start a newcomer, vote for it, and wait until it is a member. Raises `ClusterError`."""
+        await asyncio.to_thread(self._cluster.enrol, org)
+        card = self._cluster.root / f"{org}.json"
+        await self.type(org, "network", "apply", "--out", str(card))
+        self._cluster.launch(org)
+        await self.decide("admit", str(card))
+        await self.until(org, "member")
+
     async def decide(self, *motion: str) -> None:
         """One operator opens the motion, the others support it by its id until it has passed."""
-        first, *others = voters(await self.seen(self._cluster.orgs[0]))
+        first, *others = (org for org in await self.voters() if org not in self._absent)
         await self.type(first, "network", *motion)
         for org in others:
             found = json.loads(await self.type(org, "network", "motions", "--json"))
@@ -67,28 +53,26 @@ class Operators:
                 return
             await self.type(org, "network", "support", found[0]["id"][:12])
 
-    async def seen(self, org: str) -> dict[str, Any]:
-        """What the member's ledger says of the members. Raises `OperatorError`."""
-        async with self._cluster.client(org) as client:
-            found: dict[str, Any] = await client.read("membership")
-            return found
+    async def voters(self) -> list[OrgId]:
+        """Who votes now. Raises `OperatorError`."""
+        return [OrgId(member["org"]) for member in await self._members() if member["votes"]]
 
-    async def until(self, org: str, state: str, timeout_s: float) -> None:
-        """Poll the first member until it has `org` in this state. Raises `ClusterError` after `timeout_s`."""
-        deadline = asyncio.get_running_loop().time() + timeout_s
+    async def until(self, org: str, state: str) -> None:
+        """Wait until the ledger has `org` in this state. Raises `ClusterError` after `IN_FORCE_S_MAX`."""
+        deadline = asyncio.get_running_loop().time() + IN_FORCE_S_MAX
         while (found := await self._state(org)) != state:
             if asyncio.get_running_loop().time() > deadline:
-                raise ClusterError(f"waited {timeout_s:.0f} s for {org} to be {state}; it is {found}")
+                raise ClusterError(f"waited {IN_FORCE_S_MAX:.0f} s for {org} to be {state}; it is {found}")
             await asyncio.sleep(POLL_S)
 
     async def _state(self, org: str) -> str | None:
         try:
-            members = (await self.seen(self._cluster.orgs[0]))["members"]
+            members = await self._members()
         except OperatorError:
             return None
         return next((str(member["state"]) for member in members if member["org"] == org), None)
 
-
-def voters(seen: dict[str, Any]) -> list[OrgId]:
-    """Who votes now."""
-    return [OrgId(member["org"]) for member in seen["members"] if member["votes"]]
+    async def _members(self) -> list[dict[str, Any]]:
+        async with self._cluster.client(self._first) as client:
+            membership = await client.read("membership")
+        return list(membership["members"])

@@ -1,8 +1,11 @@
 """Performs a soak: founds the network, applies load and faults, waits until it is quiet, and checks the result."""
 
 import asyncio
+import random
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 
 from node.app.folder.settings import read_settings
@@ -12,16 +15,16 @@ from tests.tools.soak import checks
 from tests.tools.soak.checks import Check
 from tests.tools.soak.faults import Faults
 from tests.tools.soak.load import SUBMITTERS, Load, quietly
+from tests.tools.soak.machines import Machines
 from tests.tools.soak.outcome import SoakOutcome
-from tests.tools.soak.plan import Episode, FaultKind, episodes
+from tests.tools.soak.plan import FaultKind, episodes
 from tests.tools.soak.screen import Screen
 from tests.tools.soak.watch import Sample, Watch, sample
 from tests.tools.soak.wires import Wires
+from tests.tools.soak.work import KINDS, Work
 
 QUIET_S = 2.0
 """After the last link came up: what a start needed is given back by then."""
-REST_S = 2.0
-"""Between two episodes."""
 LINKED_S_MAX = 180.0
 SETTLE_S_MAX = 120.0
 RELEASED_S_MAX = 30.0
@@ -29,19 +32,26 @@ RELEASED_S_MAX = 30.0
 POLL_S = 0.5
 
 
-async def soak(
-    root: Path,
-    *,
-    members: int,
-    seconds: float,
-    seed: int,
-    rate_per_s: float,
-    kinds: Sequence[FaultKind],
-    screen: Screen,
-) -> SoakOutcome:
+@dataclass(frozen=True, slots=True)
+class Order:
+    """What a soak does."""
+
+    members: int
+    seconds: float
+    """No episode begins later."""
+    seed: int
+    rate_per_s: float
+    """Submissions over all members."""
+    faults: Sequence[FaultKind]
+    work: Sequence[str]
+    """Keys of `work.KINDS`."""
+    episodes_max: int | None = None
+
+
+async def soak(root: Path, order: Order, screen: Screen) -> SoakOutcome:
     """Found a network in the empty folder `root`, load and strike it, judge it, end it. Raises `ClusterError`."""
     since = time.monotonic()
-    cluster = ProcessCluster(root, [f"m{number:02}" for number in range(1, members + 1)])
+    cluster = Machines(root, [f"m{number:02}" for number in range(1, order.members + 1)])
     outcome = SoakOutcome()
     async with Wires(cluster.orgs, lambda: _pids(cluster)) as wires:
         try:
@@ -49,8 +59,8 @@ async def soak(
             for org in cluster.orgs:
                 wires.lead_to(org, read_settings(cluster.folder(org)).listen)
             await cluster.start()
-            screen.say(f"{members} daemons are up and linked in {root}; seed {seed}")
-            await _torment(cluster, wires, outcome, seconds, seed, rate_per_s, kinds, screen)
+            screen.say(f"{order.members} daemons are up and linked in {root}; seed {order.seed}")
+            await _torment(cluster, wires, outcome, order, screen)
             outcome.checks.append(checks.stopped_well(await asyncio.to_thread(cluster.stop)))
         finally:
             await asyncio.to_thread(cluster.stop)
@@ -69,79 +79,76 @@ def _pids(cluster: ProcessCluster) -> dict[OrgId, int]:
     return {org: pid for org in cluster.orgs if (pid := cluster.pid(org)) is not None}
 
 
-async def _torment(
-    cluster: ProcessCluster,
-    wires: Wires,
-    outcome: SoakOutcome,
-    seconds: float,
-    seed: int,
-    rate_per_s: float,
-    kinds: Sequence[FaultKind],
-    screen: Screen,
-) -> None:
+async def _torment(cluster: Machines, wires: Wires, outcome: SoakOutcome, order: Order, screen: Screen) -> None:
     """Load and faults for the time that was asked for, then quiet, then all that running daemons can be asked."""
     before = await _quiet(cluster)
-    load = Load(cluster, seed, pause_s=len(cluster.orgs) * SUBMITTERS / rate_per_s)
+    load = Load(cluster, order.seed, pause_s=order.members * SUBMITTERS / order.rate_per_s)
+    works = [KINDS[name](cluster, random.Random(f"{order.seed} {name}")) for name in order.work]
+    # The job comes last, because its rounds keep the machine busy.
+    for work in reversed(works):
+        await work.set_up()
     watch, faults = Watch(cluster), Faults(cluster, wires)
-    watching = asyncio.create_task(watch.run())
+    ends = asyncio.get_running_loop().time() + order.seconds
+    background = [asyncio.create_task(work.run()) for work in works]
+    background += [asyncio.create_task(watch.run()), asyncio.create_task(_show(screen, watch, load, ends))]
     try:
         load.start()
-        await _strike(
-            faults, watch, load, outcome, seconds, episodes(seed, cluster.orgs, kinds) if kinds else None, screen
-        )
+        await _all_go_on(works)
+        await _strike(faults, works, outcome, order, ends, screen)
         await load.finish()
-        statuses = await cluster.until(_settled, "one head everywhere and nothing pending", SETTLE_S_MAX)
-        leaks = await _released(cluster, before)
     finally:
         await load.cancel()
-        await quietly(watching)
+        await asyncio.gather(*map(quietly, background))
+    outcome.checks += [await work.finish() for work in works]
+    statuses = await cluster.until(_settled, "one head everywhere and nothing pending", SETTLE_S_MAX)
     outcome.slopes = watch.slopes()
-    outcome.acknowledged, outcome.unknown = len(load.acknowledged), load.unknown
+    outcome.acknowledged, outcome.unknown = len(load.acknowledged), len(load.unknown)
     outcome.height = max(status["height"] for status in statuses.values())
     refused = ", ".join(f"{count} {code}" for code, count in load.refused.items())
+    diagnosed = "; ".join(faults.misdiagnoses) or f"{faults.diagnoses} times at status and doctor"
     outcome.checks += [
         checks.same_end(statuses),
         await asyncio.to_thread(checks.acknowledged_once, cluster, load.acknowledged),
+        await asyncio.to_thread(checks.failures_are_true, cluster, load.failed, load.unknown),
         Check("none refused", not load.refused, refused or "no transaction was refused"),
-        leaks,
+        await _released(cluster, before),
         checks.memory_flat(outcome.slopes),
         Check("faults as expected", not faults.errors, "; ".join(faults.errors) or f"{len(outcome.episodes)} episodes"),
+        Check("causes named", not faults.misdiagnoses, diagnosed),
     ]
 
 
 async def _strike(
-    faults: Faults,
-    watch: Watch,
-    load: Load,
-    outcome: SoakOutcome,
-    seconds: float,
-    coming: Iterator[Episode] | None,
-    screen: Screen,
+    faults: Faults, works: Sequence[Work], outcome: SoakOutcome, order: Order, ends: float, screen: Screen
 ) -> None:
-    """Episode after episode until the time is over; without any, only the load."""
-    loop = asyncio.get_running_loop()
-    ends = loop.time() + seconds
-    showing = asyncio.create_task(_show(screen, watch, load, ends))
-    try:
-        while loop.time() < ends:
-            if coming is None:
-                await asyncio.sleep(ends - loop.time())
-                break
-            await asyncio.sleep(REST_S)
-            episode = next(coming)
-            screen.began(episode)
-            took_s = await faults.perform(episode)
-            outcome.episodes.append((episode, round(took_s, 1)))
-            screen.ended(episode, took_s)
-    finally:
-        await quietly(showing)
+    """Episode after episode until the time is over. Without any faults, it only waits."""
+    clock = asyncio.get_running_loop().time
+    if not order.faults:
+        await asyncio.sleep(ends - clock())
+        return
+    for episode in islice(episodes(order.seed, faults.cluster.orgs, order.faults), order.episodes_max):
+        screen.began(episode)
+        await faults.suffer(episode)
+        healed = clock()
+        await faults.recover(episode)
+        await _all_go_on(works)
+        took_s = clock() - healed
+        await faults.check_all_is_well(episode)
+        outcome.episodes.append((episode, round(took_s, 1)))
+        screen.ended(took_s)
+        if clock() > ends:
+            return
+
+
+async def _all_go_on(works: Sequence[Work]) -> None:
+    await asyncio.gather(*(work.goes_on() for work in works))
 
 
 async def _show(screen: Screen, watch: Watch, load: Load, ends: float) -> None:
     loop = asyncio.get_running_loop()
     while True:
         screen.show(
-            watch.cluster.orgs, watch.latest, len(load.acknowledged), load.unknown, max(0.0, ends - loop.time())
+            watch.cluster.orgs, watch.latest, len(load.acknowledged), len(load.unknown), max(0.0, ends - loop.time())
         )
         await asyncio.sleep(POLL_S)
 

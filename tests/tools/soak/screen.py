@@ -40,11 +40,12 @@ class Screen:
 
     def began(self, episode: Episode) -> None:
         """An episode strikes."""
-        self._now = f"{episode.kind.value}: {', '.join(episode.orgs)}, for {episode.lasts_s:g} s"
+        self._now = str(episode)
+        self.say(f"{episode.number:4}  {episode}")
 
-    def ended(self, episode: Episode, took_s: float) -> None:
+    def ended(self, took_s: float) -> None:
         """All went on after an episode."""
-        self.say(f"{episode.number:4}  {self._now}; all went on {took_s:.1f} s later")
+        self.say(f"      all went on {took_s:.1f} s after the healing")
         self._now = "load"
 
     def show(
@@ -119,8 +120,7 @@ def as_json(members: int, seed: int, outcome: SoakOutcome) -> dict[str, Any]:
         "episodes": [
             {
                 "number": episode.number,
-                "kind": episode.kind.value,
-                "orgs": list(episode.orgs),
+                "faults": list(map(str, episode.faults)),
                 "lasts_s": episode.lasts_s,
                 "recovered_s": took_s,
             }

@@ -15,42 +15,95 @@ from node.ledger.contracts.sharing import Register
 from node.ledger.genesis import genesis_writes
 from tests.tools import ROOT
 from tests.tools.founding import Founding, MemoryChain
-from tests.tools.soak.checks import acknowledged_once, memory_flat, nothing_leaks, nothing_left, same_end, stopped_well
-from tests.tools.soak.plan import FaultKind, episodes
+from tests.tools.soak.checks import (
+    acknowledged_once,
+    failures_are_true,
+    memory_flat,
+    nothing_leaks,
+    nothing_left,
+    same_end,
+    stopped_well,
+)
+from tests.tools.soak.diagnosis import Told, Truth, misdiagnoses
+from tests.tools.soak.plan import ENDING, HALTING, ON_LINKS, FaultKind, episodes
 from tests.tools.soak.watch import EVALUATED_BLOCKS_MIN, WARM_UP_BLOCKS, Sample, Slope, slope_of
 
 ORGS = tuple(OrgId(f"m{number}") for number in range(1, 8))
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_at_most_a_third_is_struck_at_once_and_the_first_is_never_killed(seed):
-    for episode in islice(episodes(seed, ORGS, list(FaultKind)), 60):
-        if episode.kind is FaultKind.MANY:
-            assert len(episode.orgs) > 2
-        else:
-            assert 1 <= len(episode.orgs) <= 2
-        if episode.kind in (FaultKind.KILL, FaultKind.MANY, FaultKind.WIPE, FaultKind.DISK_FULL):
-            assert ORGS[0] not in episode.orgs
-        assert len(set(episode.orgs)) == len(episode.orgs)
+@pytest.mark.parametrize("members", [4, 7])
+@pytest.mark.parametrize("seed", range(10))
+def test_only_a_tolerated_fault_is_overlapped_and_the_first_member_is_never_killed(seed, members):
+    tolerated = (members - 1) // 3
+
+    for episode in islice(episodes(seed, ORGS[:members], list(FaultKind)), 60):
+        struck = [org for fault in episode.faults for org in fault.orgs]
+        assert len(set(struck)) == len(struck)
+        assert not any(fault.kind in HALTING for fault in episode.faults[:-1])
+        for fault in episode.faults:
+            assert (len(fault.orgs) > tolerated) == (fault.kind in HALTING) or fault.kind in ON_LINKS
+            assert ORGS[0] not in fault.orgs or fault.kind not in ENDING
 
 
 def test_the_same_seed_gives_the_same_faults_and_every_kind_comes_before_any_comes_again():
     kinds = list(FaultKind)
     first, again = (list(islice(episodes(3, ORGS, kinds), 30)) for _ in range(2))
+    struck = [fault.kind for episode in first for fault in episode.faults]
 
     assert first == again
-    assert {episode.kind for episode in first[: len(kinds)]} == set(kinds)
+    assert set(struck[: len(kinds)]) == set(kinds)
+    assert {len(episode.faults) for episode in first} == {1, 2}
     assert [episode.number for episode in first] == list(range(1, 31))
+
+
+def told(status="m1 in network soak: 4 of 4 online.", **findings):
+    return Told(
+        status, [{"area": area, "says": says, "advice": ""} for area, texts in findings.items() for says in texts]
+    )
+
+
+SPLIT = Truth(cut={frozenset((near, far)) for near in ("m1", "m2") for far in ("m3", "m4")})
+HALTED = "2 of 4 online. Not connected to: m3, m4. No quorum"
+NO_QUORUM = ["no quorum: 2 of 4 members connected, 3 required; missing: m3, m4"]
+
+
+def unconnected(why):
+    return [f"{org} is not connected for 9 s: {why}" for org in ("m3", "m4")]
+
+
+@pytest.mark.parametrize(
+    ("truth", "said", "wrong"),
+    [
+        (Truth(), told(), []),
+        (Truth(hung={"m1"}), told(), ["status does not name its hung disk", "doctor does not name its hung disk"]),
+        (Truth(hung={"m2"}), told(), ["doctor does not name the stuck member m2"]),
+        (Truth(stepped={"m1"}), told(), ["doctor does not name its wrong clock"]),
+        (
+            Truth(),
+            told(clocks=["the clock of m2 is 300,000 ms ahead"]),
+            ["doctor reports a wrong clock at m2 that is not there", "doctor reports a wrong clock that is not there"],
+        ),
+        (SPLIT, told(HALTED, quorum=NO_QUORUM, links=unconnected("it is down or the network is split")), []),
+        (
+            SPLIT,
+            told(HALTED, quorum=NO_QUORUM, links=unconnected("its daemon is stopped")),
+            ["doctor blames the running daemon of m3", "doctor blames the running daemon of m4"],
+        ),
+    ],
+)
+def test_a_cause_that_is_missing_or_untrue_is_a_misdiagnosis(truth, said, wrong):
+    assert list(misdiagnoses("m1", ORGS[:4], truth, said)) == wrong
 
 
 async def test_what_was_acknowledged_is_looked_for_in_every_block_that_a_member_has(tmp_path):
     """A member that was wiped has none from before its snapshot: a soak of nine minutes called them moved."""
     cluster, chain = ProcessCluster(tmp_path, list(ORGS[:2])), MemoryChain(Founding())
-    acknowledged = {}
+    acknowledged, payloads = {}, []
     for number in range(4):
         call = Register(f"d{number}", Digest(digest("data")))
         transaction = chain.founding.transaction("ada", number, "sharing", "register", call)
         acknowledged[bytes(transaction.id)] = chain.height + 1
+        payloads.append(transaction.body.payload)
         chain.extend(transaction)
     for org in cluster.orgs:
         path = Folder(cluster.folder(org)).ledger
@@ -65,6 +118,8 @@ async def test_what_was_acknowledged_is_looked_for_in_every_block_that_a_member_
 
     for wrong in (dict.fromkeys(acknowledged, 4), {**acknowledged, b"0" * 32: 1}):
         assert not acknowledged_once(cluster, wrong).holds
+    assert failures_are_true(cluster, failed=[b"never sent"], unknown=payloads).holds
+    assert not failures_are_true(cluster, failed=payloads[:1], unknown=[]).holds
 
 
 def reading(height=0, memory_mb=90.0, calls=6, tasks=30, files=40):
