@@ -1,13 +1,18 @@
 """Who is online, and whether this member is still in the network. Both `status` and the dashboard say it from here."""
 
 from dataclasses import dataclass
-from typing import Final
 
 from node.base.messages import Message
 from node.edge.rpc.shapes import Status
 
-CERTIFICATE_REFUSED: Final = "Socket closed"
-"""gRPC's error when the server does not accept the client's certificate."""
+
+def refuses_certificate(failure: str | None) -> bool:
+    """Whether gRPC's error says that the server does not accept the client's certificate.
+
+    In TLS 1.3, the server then closes the connection after the client's handshake. A port forwarder in front of a
+    stopped daemon closes it during the handshake.
+    """
+    return failure is not None and "Socket closed" in failure and "Handshake" not in failure
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +62,7 @@ def why_shut_out(status: Status) -> str | None:
             "The members then vote again."
         )
     # A member that was offline during the vote gets no block that would tell it.
-    refusing = [peer for peer in peers if CERTIFICATE_REFUSED in (peer.get("failure") or "")]
+    refusing = [peer for peer in peers if refuses_certificate(peer.get("failure"))]
     if 2 * len(refusing) > len(peers):
         return Message.of(
             "The other members refuse your connections. They may have suspended or removed you, or revoked your "

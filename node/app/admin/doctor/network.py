@@ -7,7 +7,7 @@ from node.app.admin.doctor.clocks import OWN_CLOCK_ADVICE, rejects_proposals
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
-from node.app.text.presence import CERTIFICATE_REFUSED
+from node.app.text.presence import refuses_certificate
 from node.app.text.units import counted
 
 CLOCK_FAULT = "off this member's clock"
@@ -77,7 +77,7 @@ def _why_unconnected(snapshot: Snapshot, daemon: DaemonInfo, peer: PeerInfo) -> 
         return _unknown_certificate(snapshot, daemon)
     reason = _grpc_reason(failure)
     ask = "ask its operator to run lepton doctor"
-    if CERTIFICATE_REFUSED in failure or peer.refused:
+    if refuses_certificate(failure) or peer.refused:
         # A connection may have been made, so the network is not known to be at fault.
         return reason, ask
     if peer.linked_with:
@@ -124,7 +124,7 @@ def _conduct(snapshot: Snapshot, peer: PeerInfo) -> Finding:
 
 def _refused_by_all(snapshot: Snapshot, peers: tuple[PeerInfo, ...]) -> Iterator[Finding]:
     """Detect a revoked TLS key: peers disconnect the member at once, so it may never receive the block that says so."""
-    refusing = [peer for peer in peers if peer.failure is not None and CERTIFICATE_REFUSED in peer.failure]
+    refusing = [peer for peer in peers if refuses_certificate(peer.failure)]
     is_explained = snapshot.ledger is not None and (
         "tls" in snapshot.ledger.revoked or snapshot.ledger.standing in OUTSIDE
     )

@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 from node._proto.link_pb2 import Frame, Hello, Messages
-from node.app.admin.doctor.network import CERTIFICATE_REFUSED
+from node.app.text.presence import refuses_certificate
 from node.base.types import Digest, OrgId
 from node.edge.storage.identity import make_tls_secret
 from node.edge.transport import RefusalKind
@@ -21,7 +21,7 @@ LATER_VERSIONS = Versions(PROTOCOL_VERSIONS.highest + 1, PROTOCOL_VERSIONS.highe
 
 
 @asynccontextmanager
-async def raw_call(party, chain, *, claim=B, secret=None, versions=str(PROTOCOL_VERSIONS), method="Control"):
+async def raw_call(party, chain, *, claim=B, secret=None, versions=str(PROTOCOL_VERSIONS), method="Control", port=None):
     """A client that does as it likes: `secret` is its TLS identity, None for no certificate."""
     key, certificate = (secret.key_pem, to_pem(secret.certificate)) if secret else (None, None)
     credentials = grpc.ssl_channel_credentials(to_pem(party.tls.certificate), key, certificate)
@@ -30,7 +30,9 @@ async def raw_call(party, chain, *, claim=B, secret=None, versions=str(PROTOCOL_
     metadata = [("lepton-chain", chain.hex()), ("lepton-versions", versions)]
     if claim is not None:
         metadata.append(("lepton-org", claim))
-    async with grpc.aio.secure_channel(f"127.0.0.1:{party.transport.bound_port}", credentials, options) as channel:
+    async with grpc.aio.secure_channel(
+        f"127.0.0.1:{port or party.transport.bound_port}", credentials, options
+    ) as channel:
         call = channel.stream_stream(
             f"/lepton.Link/{method}",
             request_serializer=lambda frame: frame if isinstance(frame, bytes) else frame.SerializeToString(),
@@ -81,6 +83,22 @@ async def test_no_certificate_is_refused_in_the_handshake_and_counted(parties, c
     assert a.transport.connected() == frozenset()
 
 
+async def test_a_port_forwarder_without_its_daemon_does_not_look_like_a_refusal(parties, chain):
+    async def close_after_greeting(reader, writer):
+        await reader.read(1 << 16)
+        writer.close()
+
+    a = await lonely(parties)
+
+    async with await asyncio.start_server(close_after_greeting, "127.0.0.1", 0) as forwarder:
+        port = forwarder.sockets[0].getsockname()[1]
+        async with raw_call(a, chain, secret=parties.secret("b"), port=port) as call:
+            _, words = await status_of(call)
+
+    assert "Socket closed" in words
+    assert not refuses_certificate(words)
+
+
 async def test_a_strangers_certificate_is_refused_in_the_handshake_and_counted(parties, chain):
     a = await lonely(parties, handshake_grace_s=0.2)
 
@@ -88,7 +106,7 @@ async def test_a_strangers_certificate_is_refused_in_the_handshake_and_counted(p
         code, words = await status_of(call)
 
     assert code is grpc.StatusCode.UNAVAILABLE
-    assert CERTIFICATE_REFUSED in words, "the doctor knows by it who is refused"
+    assert refuses_certificate(words), "the doctor knows by it who is refused"
     await a.heard.until(lambda: a.transport.refused[RefusalKind.HANDSHAKE] >= 1)
     assert a.transport.connected() == frozenset()
 
