@@ -48,6 +48,11 @@ class RemoteSession(Session):
         status = await self.call("member.status")
         return [status["org"], *(peer["org"] for peer in status["peers"])]
 
+    async def protocol(self) -> int:
+        """The network's protocol version. The server may be an older release, but it reads all of that version."""
+        version: int = (await self.call("member.status"))["protocol"]
+        return version
+
     def readers_notes(self, parties: Iterable[str]) -> tuple[str, ...]:
         """None, because the server adds them to its own questions and outcomes."""
         return ()

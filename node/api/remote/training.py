@@ -22,6 +22,7 @@ from node.api.remote.errors import RemoteError
 from node.api.remote.forwarding import RemoteSession, remote
 from node.api.session import run_in_thread
 from node.api.shapes import Job, ModelVersion, Status
+from node.app.authoring.files.older_recipes import recipe_for_protocol
 from node.app.jobs.stored_model import require_job_model
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.findings.acceptance import accepting
@@ -73,10 +74,15 @@ class RemoteJobs(Jobs):
         return await self._upload(job, start, files)
 
     async def _upload(self, job: Mapping[str, Any], start: Path | bytes | None, files: Sequence[Path]) -> Outcome:
+        notes: tuple[str, ...] = ()
+        if isinstance(job.get("recipe"), dict):
+            # A server of the previous release would reject the newer settings of a draft.
+            recipe, notes = recipe_for_protocol(job["recipe"], await self._session.protocol())
+            job = {**job, "recipe": recipe}
         upload = self._session.connection.upload
         uploads = {"start": None if start is None else await upload(start), "files": [await upload(f) for f in files]}
         outcome: Outcome = await self._session.call("jobs.propose", job=job, **uploads)
-        return outcome
+        return replace(outcome, notes=(*notes, *outcome.notes))
 
 
 @remote("models", inherits=("compare", "download", "evaluate", "export", "features", "predict"))

@@ -21,15 +21,14 @@ from node.app.authoring.files import protection_tables as tables
 from node.app.authoring.files.about_table import AboutTable, KeepUntil
 from node.app.authoring.files.draft_origins import stale_warning
 from node.app.authoring.files.field_errors import explain_fields
-from node.app.authoring.files.forecast_job import series_for_protocol
 from node.app.authoring.files.job_forms import advice_for_unknown, form_of
 from node.app.authoring.files.job_proposal import JobFileError, JobProposal
 from node.app.authoring.files.job_toml import read_toml
+from node.app.authoring.files.older_recipes import recipe_for_protocol
 from node.app.authoring.files.pooled_metrics import resolve_pooling
 from node.app.authoring.files.program_table import ProgramTable
 from node.app.authoring.files.recipe_size import require_recipe_size
 from node.app.authoring.files.script_features import require_selection_metric
-from node.app.authoring.files.typical_values import typical_for_protocol
 from node.base.config_files import parse_json, read_config
 from node.base.errors import LISTED_ERRORS_MAX, describe_errors
 from node.base.file_limits import OversizedError
@@ -284,9 +283,7 @@ class JobFile(StrictModel):
 
     def proposal(self, file: Path, count: int, protocol: int) -> JobProposal:
         """The proposal to a network of `count` members. Raises `JobFileError`, `LearnerError`."""
-        recipe, notes = series_for_protocol(self.recipe, protocol)
-        recipe, typical_notes = typical_for_protocol(recipe, protocol)
-        notes += typical_notes
+        recipe, notes = recipe_for_protocol(self.recipe, protocol)
         terms = self.model_copy(update={"recipe": recipe}).terms(file, count)
         count = len(terms.participants) or count
         with _blaming(file):
