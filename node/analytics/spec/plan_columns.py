@@ -34,7 +34,8 @@ class NumericColumn(Strict):
     """Ascending edges of the histogram's bins, which are closed on the left. The outer bins are unbounded."""
     time_grid: Annotated[tuple[_Number, ...], Field(max_length=TIME_GRID_MAX), AfterValidator(ascending)] = ()
     """Ascending times at which Kaplan-Meier curves may step. Only columns with a grid are survival times."""
-    time_unit: TimeUnit | None = None
+    # Remote clients of the previous release reject a plan with this key, even if it is null.
+    time_unit: TimeUnit | None = Field(default=None, exclude_if=lambda unit: unit is None)
     """Guarded curves are then published at its customary times first, such as 5 years. Needs protocol 8."""
     exposure: StrictBool = False
     """Whether `offset(log(column))` is permitted."""

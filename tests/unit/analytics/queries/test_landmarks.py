@@ -113,3 +113,8 @@ def test_owners_of_the_previous_release_get_a_plan_without_the_unit():
 
     assert encode_plan(with_supported_cohorts(plan, 7)[0]) == encode_plan(study()[0].plan)
     assert with_supported_cohorts(plan, 8) == (plan, ())
+
+
+def test_clients_of_the_previous_release_get_no_empty_unit():
+    assert "time_unit" not in study()[0].plan.model_dump()["columns"]["time"]
+    assert study(unit="days")[0].plan.model_dump()["columns"]["time"]["time_unit"] == "days"
