@@ -2,6 +2,7 @@
 
 import compileall
 import json
+import re
 import shutil
 import subprocess
 from dataclasses import dataclass
@@ -41,13 +42,14 @@ class Release:
         archive = subprocess.check_output(["git", "archive", self.commit, *paths], cwd=ROOT)
         folder.mkdir(exist_ok=True)
         subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-        _repair_for_this_python(folder)
+        _repair_leak(folder)
+        _repair_annotations(folder)
         # With PYTHONDONTWRITEBYTECODE, each of its processes would compile the sources again.
         compileall.compile_dir(folder, quiet=2)
         return folder
 
 
-def _repair_for_this_python(folder: Path) -> None:
+def _repair_leak(folder: Path) -> None:
     """On Python 3.14, earlier releases leak a link's slots, and stall in a job unless a garbage collection comes first.
 
     That is their own fault with any peer, and would fail a test by chance. Nothing that they send or store changes.
@@ -55,6 +57,15 @@ def _repair_for_this_python(folder: Path) -> None:
     file = folder / _FETCHING
     if file.exists():
         file.write_text(file.read_text().replace(_LEAKING, _REPAIRED))
+
+
+def _repair_annotations(folder: Path) -> None:
+    """On Python 3.14, `list[...]` in an annotation finds the class's method `list`, which breaks earlier clients."""
+    for file in folder.glob("node/api/*.py"):
+        source = file.read_text()
+        if "    async def list(" in source:
+            source = re.sub(r"(?<![\w.])list\[", "builtins.list[", source)
+            file.write_text(source.replace("\nfrom ", "\nimport builtins\nfrom ", 1))
 
 
 class PreviousClient(OperatorClient):
