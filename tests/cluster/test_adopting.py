@@ -78,7 +78,7 @@ async def test_who_lacks_the_adopted_cel_waits_and_says_so(tmp_path, tools):
         await site.catch_up("m4", "m1")
 
         assert "1 of 3 votes. Other members vote with: lepton network support" in opened
-        assert f"adopt {LATER}" in listed
+        assert f"adopt CEL {LATER}" in listed
         assert f"from height {first} on, contracts are evaluated with CEL {LATER}" in passed
         assert f"from height {first}, contracts require CEL {LATER}" in announced
         assert waiting == verified["height"] == first - 1

@@ -158,8 +158,11 @@ def test_snapshot_drafts_like_its_csv_export(net, tmp_path):
         net.run(kind, "new", table, "--out", out, "--name", "same", *options)
         return tomllib.loads(out.read_text())
 
-    for kind, options in (("job", ("--label", "disease")), ("study", ()), ("schema", ())):
-        assert draft(kind, "export", *options) == draft(kind, tmp_path / "export.csv", *options)
+    # A draft from a data set takes its purpose, which a file lacks.
+    job = draft("job", tmp_path / "export.csv", "--label", "disease")
+    assert draft("job", "export", "--label", "disease") == job | {"purpose": "research"}
+    for kind in ("study", "schema"):
+        assert draft(kind, "export") == draft(kind, tmp_path / "export.csv")
 
 
 @pytest.mark.tier("release")

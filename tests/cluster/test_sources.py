@@ -115,12 +115,10 @@ class Network:
         )
         return outcome["transaction"]
 
-    def approve(self, kind, id_, sources):
+    def approve(self, kind, id_, sources, *options):
         """Approve at every member. One that has codes to declare is stopped until it declares them all."""
         for org, (data, codes) in sources.items():
-            command = (kind, "approve", id_, *data, "--yes")
-            if kind == "job":
-                command += ("--accept", "updates-unmasked")
+            command = (kind, "approve", id_, *data, *options, "--yes")
             declared = [f"--missing={code}" for code in codes]
             if codes:
                 assert f"--missing {codes[0]}" in str(self.invoke(org, *command, *declared[1:]).exception)
@@ -192,7 +190,7 @@ def test_a_job_gives_the_same_model_as_clean_files(net, clean, mixed, tools):
 
     def train(sources):
         id_ = net.publish("east", "job", "propose", net.root / "job.json")
-        net.approve("job", id_, sources)
+        net.approve("job", id_, sources, "--accept", "updates-unmasked")
         tools.wait_for(lambda: net.json("east", "job", "show", id_)["state"] in ("done", "failed"), "the job's end")
         return net.json("east", "job", "show", id_)
 
@@ -211,14 +209,17 @@ def test_a_regression_equals_that_of_clean_files_and_an_independent_fit(net, cle
     )
     draft = net.root / "study.toml"
     net.run("east", "study", "new", net.root / "east-clean.csv", "--out", draft)
+    draft.write_text(draft.read_text().replace('purpose = "research"', 'purpose = "tests"'))
 
-    def regress(sources):
+    def regress(sources, *options):
         id_ = net.publish("east", "study", "propose", draft)
-        net.approve("study", id_, sources)
+        net.approve("study", id_, sources, *options)
         formula = "disease ~ age + sex + cholesterol + glucose"
         return net.json("east", "stats", "glm", formula, "--family", "binomial", "--study", id_)
 
-    expected, fit = regress(clean), regress(mixed)
+    expected = regress(clean)
+    # These sources have the same patients as the first study's files.
+    fit = regress(mixed, "--accept", "extracts-too-similar")
 
     assert fit["rows"] == expected["rows"] == len(rows)
     # Each site dithers its sums with secret randomness, so even two runs on the same files differ in the last bits.

@@ -73,14 +73,14 @@ class Network:
         )
         return outcome["transaction"]
 
-    def start_study(self, files):
+    def start_study(self, files, *options):
         """Draft from the first owner's file, and approve at each."""
         draft, owners = self.root / "study.toml", [word for org in files for word in ("--owner", org)]
         first, file = next(iter(files.items()))
         self.run(first, "study", "new", file, "--out", draft, "--force", "--analyst", ANALYST, *owners)
         study = self.publish(ANALYST, "study", "propose", draft)
         for org, file in files.items():
-            self.publish(org, "study", "approve", study[:8], "--data", file, "--yes")
+            self.publish(org, "study", "approve", study[:8], "--data", file, *options, "--yes")
         return study
 
 
@@ -185,7 +185,9 @@ def test_a_query_runs_during_training_and_then_validates_the_model(net, tools):
 def test_a_study_of_two_sites(net):
     rows = {"east": trial_rows(4), "north": trial_rows(5)}
     pooled = write_trial(net.root / "two.csv", rows["east"] + rows["north"])
-    study = net.start_study({org: write_trial(net.root / f"two-{org}.csv", rows[org]) for org in rows})
+    files = {org: write_trial(net.root / f"two-{org}.csv", rows[org]) for org in rows}
+    # These are other patients than in the first study, but nearly as many are of each sex and arm.
+    study = net.start_study(files, "--accept", "extracts-too-similar")
 
     fit = net.stats("glm", "age ~ sex + arm", "--study", study[:8])
     net.publish("north", "study", "withdraw", study[:8])

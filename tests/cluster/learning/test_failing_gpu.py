@@ -13,7 +13,7 @@ SITECUSTOMIZE = """
 import os, torch
 from node.base import gpus
 gpus.visible_gpus = lambda: [gpus.Gpu("0", None)]
-gpus.has_nvidia_gpu = lambda: True
+gpus.has_nvidia_gpu = lambda root=None: True
 gpus.missing_device_files = list
 torch.backends.cuda.is_built = lambda: True
 torch.cuda.is_available = lambda: os.environ.get("CUDA_VISIBLE_DEVICES") != ""

@@ -344,8 +344,9 @@ while request := read_request(sys.stdin.buffer):
 async def test_beyond_the_maximum_the_job_idle_longest_gives_way_and_busy_ones_do_not(data):
     learner = ProcessLearner(A, command=[sys.executable, "-c", ANSWERING])
     jobs = [Digest(bytes([number]) * 32) for number in range(PROCESSES_MAX + 1)]
-    await asyncio.gather(*(learner.statistics(job, recipe(), data) for job in jobs[:-1]))
-    await learner.statistics(jobs[0], recipe(), data)
+    # Concurrent requests would reach their workers in any order.
+    for job in [*jobs[:-1], jobs[0]]:
+        await learner.statistics(job, recipe(), data)
 
     await learner.statistics(jobs[-1], recipe(), data)
 
