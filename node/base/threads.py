@@ -8,6 +8,8 @@ from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar, copy_context
 from functools import partial
 
+from node.base.shielding import shielded
+
 Watch = Callable[[], AbstractContextManager[None]]
 
 WATCH: ContextVar[Watch] = ContextVar("watch", default=nullcontext)
@@ -26,7 +28,7 @@ async def run_in_thread[T](work: Callable[[], T]) -> T:
 
     Unlike with `asyncio.to_thread`, an interrupted program exits without waiting for the work to finish.
     """
-    return await asyncio.shield(as_awaitable(start_thread(partial(_watched, WATCH.get(), work))))
+    return await shielded(as_awaitable(start_thread(partial(_watched, WATCH.get(), work))))
 
 
 def start_thread[T](work: Callable[[], T]) -> Future[T]:

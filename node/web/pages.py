@@ -38,6 +38,7 @@ from node.app.text.timestamps import iso
 from node.base.errors import ExplainedError
 from node.base.messages import is_warning
 from node.base.ml.metrics import format_metric
+from node.base.shielding import shielded
 from node.ledger.contracts.contract import is_text
 from node.ledger.messages import refusal_message
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
@@ -216,7 +217,7 @@ class Pages:
             self._cache[key] = (now, rendering)
             while len(self._cache) > CACHED_PAGES_MAX:
                 del self._cache[next(iter(self._cache))]
-        return await asyncio.shield(rendering)
+        return await shielded(rendering)
 
     async def _read(self, view: View, request: Request) -> _Content:
         return self._render_content(await view(self._member, request), request)

@@ -18,6 +18,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.login import Login
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.users import Users
+from node.base.shielding import shielded
 from node.edge.rpc import OperatorBackend
 from node.edge.rpc.in_process import InProcessClient
 from node.web import (
@@ -187,7 +188,7 @@ async def serve(
             server = _Server(config)
             serving = asyncio.create_task(server.serve([listener]))
             try:
-                await asyncio.shield(serving)
+                await shielded(serving)
             finally:
                 server.should_exit = True
                 await serving

@@ -14,6 +14,7 @@ from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
 from node.base.limits import OPEN_BYTES_MAX
 from node.base.messages import Message
+from node.base.shielding import shielded
 from node.edge.databases import Cancellation
 from node.edge.storage import make_private_folder
 from node.edge.vault import Column, Stream, Vault, Version
@@ -68,7 +69,7 @@ async def run_query(session: Session, source: str, query: str, progress: Progres
         run_in_thread(lambda: take_snapshot(database, query, folder, lambda rows: progress(rows, 0), cancellation))
     )
     try:
-        snapshot = await asyncio.shield(running)
+        snapshot = await shielded(running)
     except asyncio.CancelledError:
         await run_in_thread(cancellation.cancel)
         # Python may abort if it exits while a thread is in pyarrow.

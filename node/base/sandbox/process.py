@@ -15,6 +15,7 @@ from node.base.sandbox.framing import BODY_BYTES_MAX, HEAD, frame_head, read_hea
 from node.base.sandbox.memory import FileId, kill_tree, memory_used, process_tree
 from node.base.sandbox.output import LineDecoder, Output
 from node.base.sandbox.pipes import Pipe
+from node.base.shielding import shielded
 
 STDERR_BYTES_MAX: Final = 4096
 """How much of the end of stderr is kept to explain an exit."""
@@ -111,7 +112,7 @@ class ChildProcess:
 
         starting: asyncio.Future[Self] = asyncio.ensure_future(spawn())
         try:
-            return await asyncio.shield(starting)
+            return await shielded(starting)
         except asyncio.CancelledError:
             # Without the shield, asyncio would leak the process and its pipes.
             await (await starting).kill()
@@ -239,7 +240,7 @@ class ChildProcess:
         self.end()
         cleaning = asyncio.ensure_future(self._clean_up())
         try:
-            await asyncio.shield(cleaning)
+            await shielded(cleaning)
         except asyncio.CancelledError:
             await cleaning
             raise

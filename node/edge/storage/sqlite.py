@@ -28,6 +28,7 @@ from typing import Self
 
 from node.base.codec import encode
 from node.base.ports import NewBase, Writes
+from node.base.shielding import shielded
 from node.base.top_levels import TopLevels
 from node.base.types import CertifiedBlock, CertifiedHeader, Digest, Height, Receipt
 from node.edge.storage.errors import StoreDamaged, StoreError, StoreForeign, database_error
@@ -173,7 +174,7 @@ class SqliteStore:
         same_base: bool = True,
         done: Callable[[], None] = lambda: None,
     ) -> None:
-        await asyncio.shield(asyncio.ensure_future(self._write_locked(statements, durable, same_base, done)))
+        await shielded(self._write_locked(statements, durable, same_base, done))
 
     async def _write_locked(
         self, statements: Iterable[Statement], durable: bool, same_base: bool, done: Callable[[], None]

@@ -27,6 +27,7 @@ from typing import Self
 from node.base.codec import DecodeError, decode, encode
 from node.base.extras import optional_imports
 from node.base.ports import Silence
+from node.base.shielding import shielded
 from node.base.types import GENESIS_HEIGHT, Digest, Height
 from node.edge.storage.errors import StoreBusy, StoreDamaged, StoreError, StoreForeign, cannot_write
 from node.edge.storage.files import OS_FILES, PRIVATE_MODE, Files, replace_atomically
@@ -165,7 +166,7 @@ class FileVoteLog:
 
     async def _in_thread(self, work: Callable[[], None]) -> None:
         """Run `work` on the log's thread, after earlier work. It is completed even if the caller is cancelled."""
-        await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._thread, work))
+        await shielded(asyncio.get_running_loop().run_in_executor(self._thread, work))
 
     def _append(self, batch: _Batch) -> None:
         if self._broken:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from node.base.free_space import require_space
 from node.base.ports import BadChunk
+from node.base.shielding import shielded
 from node.base.types import Digest, OrgId
 from node.edge.vault import ChunkStorage, sealed_bytes_max
 from node.edge.vault.places import is_url
@@ -70,7 +71,7 @@ async def run_to_completion[**P, T](store: Callable[P, T], *args: P.args, **kwar
     """Run a function in a thread, and wait for it even if cancelled, so that nothing is written afterwards."""
     storing = asyncio.ensure_future(asyncio.to_thread(store, *args, **kwargs))
     try:
-        return await asyncio.shield(storing)
+        return await shielded(storing)
     except asyncio.CancelledError:
         while not storing.done():
             # A stopped request is cancelled a second time when the whole transfer ends.

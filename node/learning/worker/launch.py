@@ -19,6 +19,7 @@ from node.base.sandbox.output import Output, printable
 from node.base.sandbox.output_folder import OutputFolder
 from node.base.sandbox.process import ChildProcess
 from node.base.sandbox.sandbox import FILES, SandboxCommand, SandboxError, confine, linked_path
+from node.base.shielding import shielded
 from node.learning.spec.families import SCRIPT, TABULAR
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
 from node.learning.spec.variables import SITE_ARGUMENTS_VARIABLE, WORKERS_VARIABLE
@@ -167,7 +168,7 @@ class StartedWorker:
         finally:
             if self._scratch is not None:
                 # A cancellation would drop the call if its thread has not begun.
-                await asyncio.shield(asyncio.to_thread(self._remove_scratch))
+                await shielded(asyncio.to_thread(self._remove_scratch))
 
     def _prepare(self, environment: dict[str, str]) -> SandboxCommand:
         """Lay out a program's inputs, and add their places to the environment; blocking."""

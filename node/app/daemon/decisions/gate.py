@@ -1,6 +1,5 @@
 """Submits the operator's transactions, except for decisions that lack an approver."""
 
-import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from node.app.daemon.vote_first import is_new_work, require_vote
 from node.app.folder.first_approvals import Decision, FirstApproval
 from node.app.folder.vaults import own_records
 from node.base.ports import StateReader
+from node.base.shielding import shielded
 from node.base.types import Digest, OrgId
 from node.edge.rpc import OperatorRefusal, Outcome
 from node.edge.rpc.actor import caller
@@ -67,7 +67,7 @@ class DecisionGate(Capability):
             with approving(self.journal):
                 return await self.transactions.submit(contract, method, payload, wait_s)
         # A caller that hangs up must not leave a proposal without its proposer.
-        outcome = await asyncio.shield(self._propose(contract, method, payload))
+        outcome = await shielded(self._propose(contract, method, payload))
         id_ = Digest(outcome.transaction)
         return outcome if wait_s is None else await self.transactions.wait(id_, contract, method, payload, wait_s)
 
@@ -81,7 +81,7 @@ class DecisionGate(Capability):
                 held.append(Outcome(b"", False, 0, False, "not-approved", str(refusal)))
         free = [call for call, outcome in zip(calls, held, strict=True) if outcome is None]
         with approving(self.journal):
-            sent = iter(await asyncio.shield(self._send_many(free)) if free else ())
+            sent = iter(await shielded(self._send_many(free)) if free else ())
         return [outcome or next(sent) for outcome in held]
 
     async def submit_approved(self, subject: bytes, contract: str, method: str, payload: bytes) -> Outcome:

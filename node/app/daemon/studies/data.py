@@ -31,6 +31,7 @@ from node.app.folder.study_choices import StudyChoices
 from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.ports import Clock, StateReader
+from node.base.shielding import shielded
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Int32s
 from node.core.permits import EgressPolicy, Kind
@@ -288,7 +289,7 @@ class StudyData:
         """Finish the write even if cancelled: it must not overwrite that of the lock's next holder."""
         writing = asyncio.ensure_future(asyncio.to_thread(self._records.keep_history, table, history))
         try:
-            await asyncio.shield(writing)
+            await shielded(writing)
         finally:
             await asyncio.wait([writing])
 

@@ -19,6 +19,7 @@ from node.app.folder.program_files import job_outputs
 from node.app.folder.settings import Folder, Tracking
 from node.base.atomic_files import PRIVATE
 from node.base.ports import Clock, StateReader, Writes
+from node.base.shielding import shielded
 from node.base.types import Digest, Height, OrgId
 from node.engine.capability import Capability
 from node.engine.containment import contain_errors
@@ -190,7 +191,7 @@ async def _in_thread[*Ts, T](work: Callable[[*Ts], T], *arguments: *Ts) -> T:
     """Like `asyncio.to_thread`, but cancellation waits for the work, so that a stopped member writes no more files."""
     done = asyncio.get_running_loop().run_in_executor(None, work, *arguments)
     try:
-        return await asyncio.shield(done)
+        return await shielded(done)
     except asyncio.CancelledError:
         await asyncio.gather(done, return_exceptions=True)
         raise

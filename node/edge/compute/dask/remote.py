@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from node.base.buffers.views import Buffer, Gathered
 from node.base.sandbox.framing import FRAME_BYTES_MAX, HEAD, frame_head, read_head
+from node.base.shielding import shielded
 from node.base.work import WorkError
 
 WRITE_BYTES: Final = 8 << 20
@@ -44,7 +45,7 @@ class RemoteProcess:
             writing = asyncio.ensure_future(self._perform("write", chunk))
             writing.add_done_callback(lambda task: task.cancelled() or task.exception())
             # Half a request would end the client process, which tasks and other jobs share.
-            await asyncio.shield(writing)
+            await shielded(writing)
 
     async def receive(self) -> tuple[bytes, int]:
         """The next frame's header and the length of its body, which is still unread. Also raises `FrameError`."""

@@ -8,6 +8,7 @@ from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import digest
 from node.base.ml.ports import LearnerError
 from node.base.ports import BadChunk
+from node.base.shielding import shielded
 from node.base.types import OrgId
 from node.core.averaging.sum.shares import (
     Dealing,
@@ -106,7 +107,7 @@ class Holdings:
             data.reveal = held, asyncio.get_running_loop().run_in_executor(None, _respond, held)
         _, response = data.reveal
         # A peer cancels its request once it has enough shares, but the others still wait for this one.
-        return await asyncio.shield(response)
+        return await shielded(response)
 
     def _read(self, job: JobView, record: TrainingRound, dealer: OrgId) -> DealtShares | None:
         content = self._store.read_sealed(_file_name(job, record.training_round, dealer))
