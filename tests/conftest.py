@@ -133,3 +133,10 @@ def pytest_runtest_call(item):
 
     with simulated(kind):
         return (yield)
+
+
+@pytest.fixture(autouse=True)
+def _forget_the_last_command_line():
+    """A command that ran in this process would otherwise leave its --dir in later tests' suggestions."""
+    if (basics := sys.modules.get("node.cli.basics")) is not None:
+        basics.suggestions.set(basics.Suggestions())

@@ -200,8 +200,8 @@ class Audit:
             if wanted.data and not is_registered and not any(map(wanted.names_data, report.records())):
                 raise InvalidArgument(
                     Message.of(
-                        "the ledger has no data set {name}, and the audit trail has no data or file "
-                        "{data}; to list what was used: lepton audit",
+                        "the ledger has no data set {name}, and the audit trail has no data or file {data}; to list "
+                        "what was used: {lepton audit}",
                         name=name,
                         data=wanted.data,
                     )
@@ -209,7 +209,7 @@ class Audit:
             if wanted.org and not _is_known_org(wanted, report, ledger):
                 raise InvalidArgument(
                     Message.of(
-                        "the ledger has no organisation {org}; to list them: lepton network members", org=wanted.org
+                        "the ledger has no organisation {org}; to list them: {lepton network members}", org=wanted.org
                     )
                 )
             if wanted.person and not self._is_account(wanted, report):

@@ -252,7 +252,7 @@ class Data:
                     self._session, vault, snapshot, source, text, new, progress, accept_header
                 )
             except DuplicateVersion:
-                self._session.say(f"lepton data refresh {name} now runs this query")
+                self._session.say(Message.of("{lepton data refresh} {name} now runs this query", name=name))
                 raise
         return outcome
 

@@ -72,7 +72,7 @@ class NotAccepted(OperatorError):
             )
         else:
             message = Message.of(
-                "transaction {id} is not in a block yet; it may still be included: check with `lepton chain tx`",
+                "transaction {id} is not in a block yet; it may still be included: check with `{lepton chain tx}`",
                 id=outcome.transaction.hex(),
             )
         super().__init__(message)

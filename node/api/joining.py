@@ -175,8 +175,12 @@ def is_on_this_machine(parsed: Invite) -> bool:
 def loopback_error(parsed: Invite) -> InviteError:
     """The error for a newcomer that would publish an address at which no other machine reaches it."""
     return InviteError(
-        f"the network is on other machines ({parsed.addresses[0]}), which cannot reach a loopback address. Run lepton "
-        "network join with --address HOST:PORT, or with --outbound-only if this machine accepts no connections"
+        Message.of(
+            "the network is on other machines ({address}), which cannot reach a loopback address. Run "
+            "{lepton network join} with --address HOST:PORT, or with --outbound-only if this machine accepts no "
+            "connections",
+            address=parsed.addresses[0],
+        )
     )
 
 
@@ -186,9 +190,12 @@ def _require_free_name(current: Introduction, own: Card) -> None:
         is_namesake = listed.body.org == own.body.org and listed.body.organisation_key != own.body.organisation_key
         if is_namesake and own.body.sequence <= listed.body.sequence:
             raise InviteError(
-                f"the network already has a member named {own.body.org}: join with another --org and an empty --dir. "
-                "If you are that member and have lost your keys, first run: "
-                f"lepton keys reset --after-card {listed.body.sequence}"
+                Message.of(
+                    "the network already has a member named {org}: join with another --org and an empty --dir. If you "
+                    "are that member and have lost your keys, first run: {lepton keys reset} --after-card {sequence}",
+                    org=own.body.org,
+                    sequence=listed.body.sequence,
+                )
             )
 
 
@@ -234,7 +241,10 @@ def card_named(session: Session, card: Path | str, code: str | None, proposed: S
         matches = matches or [each for each in proposed if each.body.org == str(card)]
     if not matches:
         raise InvalidArgument(
-            f"there is no file or applicant named {card}: run lepton network applicants and pass the card's file"
+            Message.of(
+                "there is no file or applicant named {card}: run {lepton network applicants} and pass the card's file",
+                card=card,
+            )
         )
     if code is not None:
         matches = [match for match in matches if is_code_of(code, match.body.organisation_key)]

@@ -7,7 +7,6 @@ import hashlib
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
-from shlex import quote
 from typing import TypedDict
 
 from node.api.errors import InvalidArgument
@@ -18,6 +17,7 @@ from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder
 from node.app.folder.stored_keys import read_stored_keys, write_stored_keys
 from node.base.codec import decode, encode
+from node.base.messages import Message
 from node.base.types import Card, CardBody
 from node.edge.rpc import DaemonUnreachable, Outcome, topics
 from node.edge.storage import KeyName, read_card, write_card
@@ -79,7 +79,12 @@ class Keys:
         notes = list(status["warnings"])
         if stored := read_stored_keys(self._session.folder, body):
             kinds = ", ".join(name.name.lower() for name in stored)
-            notes.append(f"new keys are stored ({kinds}): back up the member's folder, then run lepton keys activate")
+            notes.append(
+                Message.of(
+                    "new keys are stored ({kinds}): back up the member's folder, then run {lepton keys activate}",
+                    kinds=kinds,
+                )
+            )
         return {"card": body.sequence, "tls_until_ms": body.tls_until_ms, "keys": keys, "notes": notes}
 
     async def rotate(
@@ -126,9 +131,16 @@ class Keys:
         `after_card` is the number of this organisation's card on the ledger. The daemon must be stopped.
         """
         if not 1 <= after_card <= CARD_NUMBER_MAX:
-            raise InvalidArgument(f"{after_card} is not a card's number: a member finds it with lepton network members")
+            raise InvalidArgument(
+                Message.of(
+                    "{after_card} is not a card's number: a member finds it with {lepton network members elsewhere}",
+                    after_card=after_card,
+                )
+            )
         if (folder := Folder(self._session.folder)).genesis.exists() and folder.votes.exists():
-            note = "This folder is neither new nor just restored. If it has its current keys, use: lepton keys rotate"
+            note = Message.of(
+                "This folder is neither new nor just restored. If it has its current keys, use: {lepton keys rotate}"
+            )
             self._session.confirm(Question(words="Replace all keys, which takes the members' vote?", notes=(note,)))
         passphrase = self._passphrase()
         return await run_in_thread(lambda: reset_keys(self._session.folder, after_card, passphrase))
@@ -158,9 +170,10 @@ class Keys:
         await run_in_thread(lambda: store_keys(root, names, card, passphrase, tls_days=tls_days))
         # Commands encrypt the vault with the newest data key in the folder, so the daemon needs it at once.
         await self._session.client.take_keys(passphrase)
-        reason = (
-            "The new keys are stored, but not active yet: this network tolerates no failure, so losing them would stop "
-            f"its ledger. Back up {root}, then run: lepton --dir {quote(str(root))} keys activate"
+        reason = Message.of(
+            "The new keys are stored, but not active yet: this network tolerates no failure, so losing them would "
+            "stop its ledger. Back up {root}, then run: {lepton keys activate}",
+            root=root,
         )
         self._session.say(reason)
         return Outcome(b"", final=False, height=0, accepted=False, code=AWAITS_BACKUP, reason=reason)

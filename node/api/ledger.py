@@ -283,7 +283,7 @@ def _require_known(reader: SqliteReader, subject: Subject) -> None:
         )
     if subject.org and membership.status_of(view(reader, membership.NAME), OrgId(subject.org)) is None:
         raise InvalidArgument(
-            Message.of("the ledger has no organisation {org}; to list them: lepton network members", org=subject.org)
+            Message.of("the ledger has no organisation {org}; to list them: {lepton network members}", org=subject.org)
         )
 
 

@@ -97,7 +97,7 @@ class Linkages:
         }
         if proposal["partner"] == session.settings.org:
             raise InvalidArgument(
-                Message.of("name another member as the partner. To combine your own tables: lepton data join")
+                Message.of("name another member as the partner. To combine your own tables: {lepton data join}")
             )
         await session.require_members([proposal["partner"]])
         choices = Choices(data_set, [field["label"] for field in fields], ids_max, columns, name, read_as)

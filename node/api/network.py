@@ -108,11 +108,17 @@ class Network:
         matching = [candidate for candidate in motions if candidate["id"].startswith(motion.lower())] if motion else []
         if not matching:
             raise InvalidArgument(
-                Message.of("no open motion begins with {motion!r}; to list them: lepton network motions", motion=motion)
+                Message.of(
+                    "no open motion begins with {motion!r}; to list them: {lepton network motions}", motion=motion
+                )
             )
         if len(matching) > 1:
             raise InvalidArgument(
-                f"{len(matching)} motions begin with {motion!r}; to list them: lepton network motions"
+                Message.of(
+                    "{count} motions begin with {motion!r}; to list them: {lepton network motions}",
+                    count=len(matching),
+                    motion=motion,
+                )
             )
         return matching[0]
 
@@ -126,7 +132,7 @@ class Network:
         selected = {candidate["id"]: candidate for candidate in [await self.motion(motion) for motion in motions]}
         upgrades = [motion["about"]["protocol"] for motion in selected.values() if motion["kind"] == "upgrade"]
         if upgrades and len(selected) > 1:
-            raise InvalidArgument("vote for an upgrade by itself, with: lepton network upgrade")
+            raise InvalidArgument(Message.of("vote for an upgrade by itself, with: {lepton network upgrade}"))
         if upgrades:
             return [await self.upgrade(upgrades[0])]
         return await self._vote_together([_decoded(motion) for motion in selected.values()])
@@ -180,7 +186,9 @@ class Network:
             raw = b""
         if len(raw) != 32:
             raise InvalidArgument(
-                f"{key!r} is not a key: copy its 64 hexadecimal digits from lepton network members --json"
+                Message.of(
+                    "{key!r} is not a key: copy its 64 hexadecimal digits from {lepton network members} --json", key=key
+                )
             )
         return await self._vote(membership.Revoke(parse_org(org), PublicKey(raw)))
 
@@ -226,8 +234,8 @@ class Network:
         if others := [org for org, highest in supported.items() if highest < version]:
             self._session.say(
                 Message.of(
-                    "These members run another release of Lepton: {orgs}. Any that doesn't support protocol "
-                    "version {version} stops when the motion passes. To check, run: lepton doctor",
+                    "These members run another release of Lepton: {orgs}. Any that doesn't support protocol version "
+                    "{version} stops when the motion passes. To check, run: {lepton doctor}",
                     orgs=", ".join(others),
                     version=version,
                 )

@@ -227,8 +227,12 @@ async def note_withheld_key(session: Session, data: str, recipient: str) -> None
     for budget in await session.client.query(topics.PRIVACY_BUDGETS, data=data):
         if recipient not in budget["key_recipients"]:
             session.say(
-                f"{data} has a privacy budget, so {recipient} cannot fetch it until you also run: "
-                f"lepton privacy release-key {data} --to {recipient}"
+                Message.of(
+                    "{data} has a privacy budget, so {recipient} cannot fetch it until you also run: "
+                    "{lepton privacy release-key} {data} --to {recipient}",
+                    data=data,
+                    recipient=recipient,
+                )
             )
 
 

@@ -266,7 +266,11 @@ class Programs:
         matches = [path for path in self._allowed.allowed() if digest and path.stem.startswith(digest)]
         if len(matches) != 1:
             raise InvalidArgument(
-                f"{len(matches)} allowed programs begin with {digest!r}; to list them: lepton program list"
+                Message.of(
+                    "{count} allowed programs begin with {digest!r}; to list them: {lepton program list}",
+                    count=len(matches),
+                    digest=digest,
+                )
             )
         self._allowed.forbid(matches[0].stem)
         AuditTrail(Folder(self._session.folder)).record("program-forbidden", actor=caller(), sha256=matches[0].stem)

@@ -309,9 +309,11 @@ class Resources:
                 break
             await asyncio.sleep(POLL_S)
         if not is_possible:
-            advice = Message.of("\nAsk a member to offer enough with: {lepton resource offer}")
+            advice = Message.of("\nAsk a member to offer enough with: {lepton resource offer elsewhere}")
             if why_not:
-                advice = Message.of("\nAsk for less, or ask a member to offer enough with: {lepton resource offer}")
+                advice = Message.of(
+                    "\nAsk for less, or ask a member to offer enough with: {lepton resource offer elsewhere}"
+                )
         else:
             advice = "" if wait_s else Message.of("\nTo wait for it, add --wait 2h")
         raise InvalidArgument(

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 NOTICE_AFTER_S = 10.0
 """How long to wait for a block before warning the caller. A healthy network needs less than a second."""
 STILL_WAITING = Message.of(
-    "the transaction is not in a block yet; still waiting. To see which members are missing: lepton doctor"
+    "the transaction is not in a block yet; still waiting. To see which members are missing: {lepton doctor}"
 )
 _LISTED_BY = {
     "job": Message.command("job list"),
@@ -297,7 +297,7 @@ class Session:
                 if len(matches) == 1:
                     return matches
             advice = "Nothing was stored, because its copy of the ledger has no single match. Check the name or id"
-            error.args = (f"{error}\n{advice}, or give the full id.",)
+            error.args = (str(error) + f"\n{advice}, or give the full id.",)
             raise
 
     async def require_members(self, orgs: Iterable[str]) -> list[str]:

@@ -346,7 +346,7 @@ class Stats(Queries):
             self._session.say(
                 Message.of(
                     "The study does not permit {kind} automatically. Each data owner must run: "
-                    "{lepton stats approve} {id}",
+                    "{lepton stats approve elsewhere} {id}",
                     kind=query.kind,
                     id=short(id_),
                 )

@@ -412,7 +412,7 @@ class Tasks:
         if any(self._task_store.is_unread(held_range, caller().name) for held_range in ranges):
             raise InvalidArgument(
                 Message.of(
-                    "another result has arrived since the task's were listed; read it first: lepton task review {id}",
+                    "another result has arrived since the task's were listed; read it first: {lepton task review} {id}",
                     id=id_[:12],
                 )
             )
@@ -442,13 +442,16 @@ class Tasks:
         held = self._results(self._ranges(task))
         if not task or not held:
             raise InvalidArgument(
-                Message.of("specify one task with results to review; to list them: lepton task review")
+                Message.of("specify one task with results to review; to list them: {lepton task review}")
             )
         # Earlier tasks count too: a member could replace the task that was reviewed by one with a similar id.
         if sum(id_.hex().startswith(task) for id_ in self._task_store.ever_held()) > 1:
             raise InvalidArgument(
-                f"more than one task with {task!r} at the start of its id has had results to review; "
-                "for the full ids: lepton task review --json"
+                Message.of(
+                    "more than one task with {task!r} at the start of its id has had results to review; for the full "
+                    "ids: {lepton task review} --json",
+                    task=task,
+                )
             )
         return held
 

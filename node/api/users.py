@@ -14,6 +14,7 @@ from node.app.folder import users
 from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.text.timestamps import iso
+from node.base.messages import Message
 from node.edge.rpc import DaemonUnreachable, topics
 
 DAYS, DAYS_MAX = 90, 365
@@ -141,7 +142,11 @@ class Users:
         account = await run_in_thread(lambda: self._store.get(name))
         # The identity provider decides the roles of those who use single sign-on.
         if not name.startswith(users.SSO_PREFIX) and (account is None or "analyst" not in account.roles):
-            raise InvalidArgument(f"this member has no analyst {name!r}; to list the users' roles: lepton user list")
+            raise InvalidArgument(
+                Message.of(
+                    "this member has no analyst {name!r}; to list the users' roles: {lepton user list}", name=name
+                )
+            )
         for assignment in await self._find(studies, jobs, tasks, is_required=True):
             await run_in_thread(partial(self._store.assign, name, *assignment))
 

@@ -25,6 +25,8 @@ SEVERITIES: Final[tuple[Severity, ...]] = ("error", "warning", "note")
 _WARNING_LABEL: Final = "WARNING: "
 SENTENCE: Final = "sentence"
 """The name of a message without a code. The dashboard translates it by its template, as it does the text of a page."""
+ELSEWHERE: Final = " elsewhere"
+"""Ends the name of a command that someone else runs, as in `{lepton doctor elsewhere}`. The text omits it."""
 _FORMATTER: Final = Formatter()
 _ARGUMENTS: Final = {
     "--contrast": "contrasts",
@@ -108,8 +110,8 @@ class Message(str):
 
     @classmethod
     def command(cls, name: str) -> Self:
-        """A command to run, such as `job watch`, without its arguments."""
-        return cls(f"lepton {name}", kind="command", name=name)
+        """A command to run, such as `job watch`, without its arguments. See `ELSEWHERE`."""
+        return cls(f"lepton {name.removesuffix(ELSEWHERE)}", kind="command", name=name)
 
     def __str__(self) -> str:
         # As with Django's SafeString. It makes `str(error)` return the message that the error was raised with.

@@ -7,7 +7,7 @@ import typer
 from node.base.errors import ExplainedError
 from node.base.findings.acceptance import HOW_TO_ACCEPT
 from node.base.messages import Message, render
-from node.cli.basics import CommandError, is_interactive, sanitize, suggested
+from node.cli.basics import CommandError, adapt, is_interactive, sanitize
 
 
 def ask_for_acceptances(command: Any) -> None:
@@ -44,8 +44,14 @@ def _may_ask(context: Any) -> bool:
     return is_interactive() and not context.params.get("yes") and not context.params.get("json")
 
 
+def _in_question(part: Message) -> str | None:
+    if part.name == HOW_TO_ACCEPT:
+        return ""  # The question replaces this advice.
+    return adapt(part) if part.kind in ("command", "option") else None
+
+
 def _ask(message: Message, offered: list[str]) -> None:
-    causes = render(suggested.get()(message), lambda part: "" if part.name == HOW_TO_ACCEPT else None)
+    causes = render(message, _in_question)
     typer.echo(sanitize(causes.strip()), err=True)
     if not typer.confirm(sanitize(f"Accept {', '.join(offered)}, and go on?", keep_newlines=False), err=True):
         raise CommandError("cancelled; nothing was changed")

@@ -5,7 +5,7 @@ import io
 import json
 import os
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +21,7 @@ from node.base.errors import ExplainedError
 from node.base.messages import Message, as_note, is_detail
 from node.base.text import is_text
 from node.cli.ordering import after_result
+from node.cli.suggestions import Suggestions
 from node.cli.verbose import is_verbose
 
 console = plain_console()
@@ -37,8 +38,8 @@ INTEGER_MAX = (1 << 63) - 1
 json_printed: ContextVar[bool] = ContextVar("answered", default=False)
 """Whether the command has printed its JSON document. A later error goes only to standard error."""
 
-suggested: ContextVar[Callable[[str], str]] = ContextVar("suggested", default=str)
-"""Adapts the commands that a message suggests to the way in which this one was run."""
+suggestions: ContextVar[Suggestions] = ContextVar("suggestions")
+"""Set once the global options are known."""
 
 Yes = Annotated[bool, typer.Option("--yes", help="Publish without asking for confirmation.")]
 WithDerived = Annotated[
@@ -84,21 +85,26 @@ def is_interactive() -> bool:
     return sys.stdin.isatty() and sys.stdout.isatty()
 
 
+def adapt(message: str) -> str:
+    """A message with its commands as this user would type them. Call it before anything that gives plain text."""
+    return suggestions.get(Suggestions()).adapt(message)
+
+
 def suggest(command: str) -> str:
-    """A command such as `job watch`, as this user would type it."""
-    return suggested.get()(Message.command(command))
+    """A command such as `job watch`, as this user would type it. For an error or JSON, use `Message.of`."""
+    return adapt(Message.command(command))
 
 
 def suggest_data() -> str:
     """The option with which this user names its data in an approval."""
-    return suggested.get()(Message.of("{--data FILE}"))
+    return adapt(Message.of("{--data FILE}"))
 
 
 def print_note(message: str) -> None:
     """Print a note to standard error, so that it does not mix with output that scripts parse."""
     if is_detail(message) and not is_verbose():
         return
-    note = sanitize(suggested.get()(as_note(message)), keep_newlines=False)
+    note = sanitize(adapt(as_note(message)), keep_newlines=False)
     after_result(lambda: typer.echo(note, err=True))
 
 
@@ -125,7 +131,7 @@ def write_out(path: Path, text: str, *, private: bool = False) -> None:
 
 def print_text(text: str) -> None:
     """Print a message verbatim and unwrapped, so that the ids and commands in it can be copied."""
-    console.print(sanitize(suggested.get()(text)), soft_wrap=True)
+    console.print(sanitize(adapt(text)), soft_wrap=True)
 
 
 def print_json(value: Any) -> None:
@@ -148,7 +154,7 @@ def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[obje
     """Print a table, replacing control characters in its text."""
     # Other members choose names and values: they must not be interpreted as terminal control codes.
     table = Table(title=sanitize(title), title_justify="left", show_header=any(columns))
-    texts = [["" if cell is None else sanitize(suggested.get()(str(cell))) for cell in row] for row in rows]
+    texts = [["" if cell is None else sanitize(adapt(str(cell))) for cell in row] for row in rows]
     for index, column in enumerate(columns):
         # Users copy the first column into the next command, so it stays on one line; the others are wrapped.
         no_wrap = index == 0 and max((len(row[0]) for row in texts), default=0) <= UNWRAPPED_WIDTH_MAX

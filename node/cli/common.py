@@ -3,14 +3,15 @@
 import asyncio
 import signal
 import sys
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Annotated
 
 import typer
 
 from node.api import Member, NotAccepted, Outcome, Question
+from node.base.messages import ELSEWHERE
 from node.cli.basics import (
     CommandError,
     MemberFolder,
@@ -23,7 +24,7 @@ from node.cli.basics import (
 )
 from node.cli.ordering import stop_holding
 from node.cli.verbose import is_verbose
-from node.edge.rpc import AWAITS_SECOND, PENDING
+from node.edge.rpc import AWAITS_SECOND, PENDING, OperatorError
 
 OutsideAgreement = Annotated[
     bool,
@@ -120,6 +121,15 @@ def publish(
     outcome = call_member(member, call, yes=yes, json=json)
     report(outcome, as_json=json, done=done if isinstance(done, str) else done(outcome), gives_id=gives_id)
     return outcome
+
+
+def suggest_to(orgs: Collection[str], command: str, member: MemberFolder) -> str:
+    """A command that the members `orgs` run, which may include the user's."""
+    # This follows a transaction, so a failed query must not fail the command.
+    with suppress(OperatorError):
+        if call_member(member, lambda client: client.status())["org"] in orgs:
+            return suggest(command)
+    return suggest(command + ELSEWHERE)
 
 
 def outcome_json(outcome: Outcome) -> dict[str, object]:

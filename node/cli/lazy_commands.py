@@ -89,6 +89,9 @@ and the first paragraph of its help, which is repeated here so that `lepton --he
 
 _PANEL_OF = {name: panel for panel, commands in _PANELS.items() for name in commands}
 
+COMMANDS: Final = tuple(_PANEL_OF)
+"""The names of the top-level commands."""
+
 
 class _LazyGroup(TyperGroup):
     """A group that calls `load` with a command's name when it first needs that command."""

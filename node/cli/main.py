@@ -4,7 +4,6 @@ import errno
 import os
 import sys
 from contextlib import suppress
-from contextvars import ContextVar
 from pathlib import Path
 from typing import Annotated, NoReturn, cast
 
@@ -18,15 +17,17 @@ from node.cli.basics import (
     CommandError,
     MemberFolder,
     accept_any_text,
+    adapt,
     error_code,
     json_printed,
     print_json,
     print_note,
     sanitize,
-    suggested,
+    suggestions,
 )
-from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, WORDS, RootGroup
+from node.cli.lazy_commands import COMMANDS, HELP_OPTIONS, MARKUP, WORDS, RootGroup
 from node.cli.owner import explain_import, explain_permission_error, work_as_owner
+from node.cli.suggestions import Suggestions
 from node.cli.verbose import set_verbose
 
 with optional_imports("resource"):
@@ -35,8 +36,6 @@ with optional_imports("resource"):
 _CREATING = (("network", "found"), ("network", "join"))
 """The subcommands that can create a member's folder."""
 
-_closing_notes: ContextVar[set[str]] = ContextVar("closing_notes")
-"""What `main` prints last, after a command's output or its error."""
 
 lepton = typer.Typer(
     name="lepton",
@@ -114,6 +113,7 @@ def options(
     For details and an example, run `lepton COMMAND --help`.
     """
     set_verbose(verbose)
+    suggestions.set(Suggestions())
     folder_from, remote_from = (getattr(context.get_parameter_source(name), "name", "") for name in ("dir", "remote"))
     if remote_from == "COMMANDLINE" and not remote:
         raise CommandError("--remote needs an address, such as https://lepton.north.example")
@@ -122,7 +122,9 @@ def options(
     if remote and folder_from != "COMMANDLINE":
         context.obj = _remote_member(context, remote, is_option=remote_from == "COMMANDLINE")
         return
-    suggested.set(str)
+    # For `spawn`, the option names the folder of a whole network.
+    if folder_from == "COMMANDLINE" and context.invoked_subcommand != "spawn":
+        suggestions.set(Suggestions(("--dir", str(dir)), dict.fromkeys(COMMANDS, ())))
     if not is_complete():
         context.obj = MemberFolder(dir)
         return
@@ -134,7 +136,8 @@ def options(
 
 def _remote_member(context: typer.Context, url: str, *, is_option: bool) -> MemberFolder:
     """Raises `CommandError` unless the command works remotely."""
-    from node.cli.remote.commands import address_note, for_remote_user, needs_server
+    from node.app.operations.table import remote_commands
+    from node.cli.remote.commands import needs_server
 
     words, root = context.meta[WORDS], cast(RootGroup, context.command)
     if command := needs_server(words, getattr(root.get_command(context, words[0]), "commands", ()), HELP_OPTIONS):
@@ -142,16 +145,8 @@ def _remote_member(context: typer.Context, url: str, *, is_option: bool) -> Memb
         raise CommandError(
             f"`lepton {command}` needs the server: run it there. To run it on a member on this machine, {undo}"
         )
-    option = url if is_option else ""
-    closing_notes = _closing_notes.get(set())
-
-    def adapt(message: str) -> str:
-        shown = for_remote_user(message, option)
-        if note := address_note(shown, option):
-            closing_notes.add(note)
-        return shown
-
-    suggested.set(adapt)
+    option = ("--remote", url) if is_option else ()
+    suggestions.set(Suggestions(option, remote_commands(), is_remote=True))
     return MemberFolder(NO_FOLDER, url)
 
 
@@ -162,17 +157,16 @@ def main() -> None:
         with suppress(NotInstalled):
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     accept_any_text()
-    _closing_notes.set(set())
+    suggestions.set(Suggestions())
     try:
         with explained_imports():
             # Click would expand `~`, `*` and `%%` on Windows, which changes formulas.
             lepton(prog_name="lepton", windows_expand_args=False)
     except EXPLAINED as error:
-        # The message may quote a file or another member, so it is sanitized.
-        advice = explain_permission_error(error)
-        _fail(
-            sanitize(suggested.get()(_describe(error)) + ("" if advice is None else f"; {advice}")), error_code(error)
-        )
+        message = _describe(error)
+        if (advice := explain_permission_error(error)) is not None:
+            message += f"; {advice}"
+        _fail(message, error_code(error))
     except ImportError as error:
         if (message := explain_import(error)) is None:
             raise
@@ -194,7 +188,7 @@ def main() -> None:
                 print(f"lepton: {advice}", file=sys.stderr)
         raise
     finally:
-        for note in tuple(_closing_notes.get()):
+        if note := suggestions.get().closing_note:
             print_note(note)
 
 
@@ -215,8 +209,9 @@ def _describe(error: Exception) -> str:
 
 
 def _fail(message: str, code: str) -> NoReturn:
-    print(f"lepton: {message}", file=sys.stderr)
-    _print_json_error(message, code)
+    # The message may quote a file or another member, so it is sanitized.
+    print(f"lepton: {sanitize(adapt(message))}", file=sys.stderr)
+    _print_json_error(sanitize(message), code)
     sys.exit(1)
 
 

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from node.base.codec import decode, encode
+from node.base.messages import Message
 from node.base.ports import ChainReader, Keyring, Silence, StateReader, Verifier
 from node.base.types import (
     CEL_VERSION,
@@ -266,9 +267,10 @@ class ReplicaBase(ABC):
     def why_incompatible(self) -> str | None:
         """Why this member cannot execute the next block, for the operator; None if it can."""
         if self.diverged_at is not None:
-            return (
-                f"this member's ledger state is wrong, as it cannot reproduce the certified block {self.diverged_at}: "
-                "stop the daemon, run lepton chain repair, and start it again"
+            return Message.of(
+                "this member's ledger state is wrong, as it cannot reproduce the certified block {diverged_at}: "
+                "stop the daemon, run {lepton chain repair}, and start it again",
+                diverged_at=self.diverged_at,
             )
         return self._permit.why_incompatible(self._head.cel_version, self._head.protocol)
 

@@ -19,7 +19,7 @@ from node.ledger.protocol import LATEST
 _TWIN_SEEN = Message.note(
     "twin-seen",
     "another daemon has voted with this member's key. Stop one of the two for good, and on the one that stays run: "
-    "lepton recover --twin-stopped",
+    "{lepton recover} --twin-stopped",
 )
 
 
@@ -163,7 +163,7 @@ class SigningPermit:
         return Message.note(
             "date-unconfirmed",
             "the clock is more than {days} days after the last block. Correct the clock, or confirm today's date "
-            "with: lepton recover --date YYYY-MM-DD",
+            "with: {lepton recover} --date YYYY-MM-DD",
             days=GAP_DAYS_MAX,
         )
 
@@ -177,10 +177,13 @@ class SigningPermit:
             return ""
         if not others:
             # There is nobody to ask whether the ledger is current.
-            return (
-                f"; at height {head} the ledger lists no other member. If others joined later, ask one for an invite, "
-                "and run lepton network join INVITE; use lepton recover only if nobody did"
+            return Message.of(
+                "; at height {head} the ledger lists no other member. If others joined later, ask one for an "
+                "invite, and run {lepton network join} INVITE; use {lepton recover} only if nobody did",
+                head=head,
             )
         if all(org in tips for org in others):
-            return "; the network has no quorum without this member. To resume voting, run: lepton recover"
+            return Message.of(
+                "; the network has no quorum without this member. To resume voting, run: {lepton recover}"
+            )
         return ""

@@ -32,6 +32,7 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from dataclasses import dataclass
 
 from node.base.deferral import when_ready
+from node.base.messages import Message
 from node.base.ports import Clock, Keyring, Signer, TransactionRecord
 from node.base.types import (
     NONCE_WINDOW,
@@ -218,8 +219,11 @@ class Submitter:
         if key is None:
             raise SubmissionRefused(
                 "not-a-member",
-                f"{self._org} cannot sign transactions until the network's members admit it. If its node key "
-                "was revoked, send them a new card: lepton keys rotate node --card-out FILE",
+                Message.of(
+                    "{org} cannot sign transactions until the network's members admit it. If its node key was "
+                    "revoked, send them a new card: {lepton keys rotate} node --card-out FILE",
+                    org=self._org,
+                ),
             )
         signer = self._keyring.signer(key)
         if signer is None:

@@ -19,8 +19,8 @@ EMPTY_SHARE_MIN: Final = 0.05
 NOTED_ROWS_MIN: Final = 20
 """Fewer rows may lack a mark, or an explicit no, by chance."""
 UNDECLARED: Final = Message.of(
-    "it has only marks and empty cells, which count as missing. If they mean no, fill them in with lepton "
-    'data convert (type = "checkbox")'
+    "it has only marks and empty cells, which count as missing. If they mean no, fill them in with "
+    '{lepton data convert} (type = "checkbox")'
 )
 """For a column that looks like a checkbox, but is not declared as one."""
 

@@ -27,7 +27,7 @@ _CAUSES = (
     (
         rf"{_NUMBER}[^\W\d_\s%\u00b0/][^\s\d]{{0,11}}|{_NUMBER}[%\u2030\u00b0\u20ac$\u00a3\u00a5][^\s\d]{{0,11}}"
         rf"|({_CURRENCY_CODE}|[\u20ac$\u00a3\u00a5]) ?{_NUMBER}",
-        Message.of("the number has a unit: strip it with lepton data convert --read-as unit=TEXT (such as unit=kg)"),
+        Message.of("the number has a unit: strip it with {lepton data convert} --read-as unit=TEXT (such as unit=kg)"),
     ),
 )
 

@@ -313,7 +313,7 @@ def _why_misread(source: TableSource, table: RawTable, scan: Scan, read_as: Read
         other = open_raw(source, replace(current, is_cellwise=False))
         other_scan = scan_table(other, resolve_hints(source.name, other.names, AUTO_DETECT), current, None)
     except TableError, OversizedError:
-        return "a new approval would refuse it; lepton data convert shows why"
+        return Message.of("a new approval would refuse it; {lepton data convert} shows why")
     if other_scan.count != scan.count:
         return f"it has {other_scan.count:,} rows of data, but {scan.count:,} are read"
 

@@ -320,7 +320,7 @@ def _describe_elsewhere(file: str, column: str, keys: Keys, is_filled: Mask, rea
         advice = Message.of("To read the rows of its form, pass {option}", option=_form_option(forms[0]))
     elif read_as.is_cellwise:
         advice = Message.of(
-            "A private study doesn't copy values between rows: write the rows with lepton data convert, and add those"
+            "A private study doesn't copy values between rows: write the rows with {lepton data convert}, and add those"
         )
     else:
         advice = Message.of("It has values in {events}", events=listed(keys.event.among(is_filled), "events"))

@@ -118,6 +118,8 @@ def _as_in_template(part: str) -> str:
         return f"{{{part.name}}}"
     if isinstance(part, Message) and part.kind == "label":
         return ""
+    if isinstance(part, Message) and part.kind == "command":
+        return f"{{lepton {part.name}}}"
     if isinstance(part, Message):
-        return f"{{{part}}}"  # A command or an option.
+        return f"{{{part}}}"  # An option.
     return part

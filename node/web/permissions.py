@@ -149,7 +149,8 @@ async def _require_assigned(member: Member, user: User, subject: Subject, given:
         kind = {"model": "job", "query": "study"}.get(subject, subject)
         raise Forbidden(
             Message.of(
-                "You are not assigned to this {kind}. An admin can run: lepton user assign {user} --{kind} {id}",
+                "You are not assigned to this {kind}. An admin can run: {lepton user assign elsewhere} {user} "
+                "--{kind} {id}",
                 kind=kind,
                 user=user.name,
                 id=assignment[:8],
@@ -223,8 +224,8 @@ async def _default(request: Request, action: str, subject: Subject) -> str:
     if not own:
         raise Forbidden(
             Message.of(
-                "You are assigned to no study. Propose one, or ask an admin to run: lepton user assign {user} "
-                "--study ID",
+                "You are assigned to no study. Propose one, or ask an admin to run: {lepton user assign elsewhere} "
+                "{user} --study ID",
                 user=user.name,
             )
         )

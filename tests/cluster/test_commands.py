@@ -259,7 +259,7 @@ def test_copies_are_asked_for_held_declined_and_released(pair):
     assert "too few other members for the replicas: 2 needed, 1 available" in too_few
     assert "west was asked to store a replica" in added
     assert "nothing was published" in unasked
-    assert "To see its state, run: lepton data show large" in asked
+    assert f"To see its state, run: lepton --dir {pair.folder('east')} data show large" in asked
     limit = f"not enough space: this member stores at most {REPLICA_BYTES} bytes for other members"
     assert copies(pair, "large") == {"west": ("dropped", limit)}
     assert limit in pair.lepton("east", "data", "show", "large").stdout
@@ -279,7 +279,7 @@ def test_copies_are_asked_for_held_declined_and_released(pair):
     assert list(at_west.rglob("*.record"))
     removed = pair.lepton("east", "data", "remove", "small", "--yes").stdout
     assert "west still has an encrypted replica" in removed
-    assert "lepton data release small --at west --version 1" in removed
+    assert f"lepton --dir {pair.folder('east')} data release small --at west --version 1" in removed
     pair.lepton("east", "data", "restore", "small")
     released = pair.lepton("east", "data", "release", "small", "--at", "west").stdout
     assert "Told west to delete its replica of small" in released
@@ -394,7 +394,7 @@ def test_from_rows_to_a_model_without_writing_a_column(pair):
 
     assert tried["held_out"]["auc"] > 0.9
     assert tried["leaves"]["categories"] == {"sex": ["f", "m"]}
-    assert "lepton data remove patients-" in approved.stderr
+    assert " data remove patients-" in approved.stderr
     assert any(line.startswith("Training finished. Model SHA-256: ") for line in watched.splitlines())
     assert after["recipe"]["start"]["sha256"] == before["model"]
     assert (after["rounds"], after["patience"], before["rounds"]) == (3, 10, 1)
@@ -452,7 +452,7 @@ def test_a_program_of_another_member_is_read_and_allowed_before_it_runs(pair):
     pair.lepton("east", "program", "allow", job[:12])
 
     assert tried["leaves"]["update_values"] > 100
-    assert f"lepton program allow {job[:16]}" in refused
+    assert f" program allow {job[:16]}" in refused
     assert "# Mine." in shown
     (allowed,) = pair.json("east", "program", "list")["allowed"]
     assert pair.json("east", "program", "show", job[:12])["digest"] == allowed

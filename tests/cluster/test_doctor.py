@@ -59,7 +59,10 @@ async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, to
     assert shown.startswith("ada in network doctor: 4 of 4 online. ")
     assert [words in shown for words in ("state root", "outbound")] == [False, False]
     assert all(words in details for words in ("3 of 4 members", "state root", "bob", "outbound"))
-    assert "Not connected to: cid, dot. To find the cause, run: lepton doctor\nNo quorum: " in shown_blocked
+    assert (
+        f"Not connected to: cid, dot. To find the cause, run: lepton --dir {site.folder('ada')} doctor\nNo quorum: "
+        in shown_blocked
+    )
     assert (blocked_code, blocked["healthy"]) == (PROBLEMS, False)
     (problem,) = [found for found in blocked["findings"] if found["severity"] == "problem"]
     assert problem["area"] == "quorum"

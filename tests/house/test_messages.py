@@ -5,7 +5,8 @@ import re
 
 import pytest
 
-from node.cli.remote.commands import SUGGESTED_COMMANDS
+from node.cli.lazy_commands import COMMANDS
+from node.cli.suggestions import WITHOUT_MEMBER
 from tests.tools.message_templates import SOURCE
 
 STUDY_CODE = re.compile(
@@ -20,6 +21,7 @@ FROZEN = (
     "app/documents/",
     "core/permits/gate.py",
     "engine/tasks/reasons.py",
+    "engine/tasks/capacity.py",
     "app/text/study_text.py:CONSENT_REFUSALS",
     "app/daemon/studies/agent.py:DATA_UNUSABLE",
     "analytics/reports/",
@@ -48,12 +50,28 @@ NOT_MESSAGES = (
     "learning/script/session.py:_ENDINGS",
     "learning/spec/families.py",
     "app/practice/",
+    "cli/local/practice.py",
+    "edge/storage/identity.py:_CARD_FORMAT",
+    "learning/script/environment.py",
+    "web/attention.py",
+    "web/guard.py",
     "web/notifications/",
 )
-"""Parts of command lines, file contents, logs, and texts that no remote user gets."""
-SKIPPED_CALLS = ("Blocked", "Message.option", "option", "by_column", "typer.Option")
+"""Parts of command lines, file contents, logs, pages, and texts that are not about the reader's member."""
+SKIPPED_CALLS = (
+    "Blocked",
+    "Message.option",
+    "option",
+    "by_column",
+    "typer.Option",
+    "typer.Argument",
+    "typer.Typer",
+    "lazy_group",
+)
 
-COMMAND = re.compile(rf"(?<![\w./{{-])(?:{'|'.join(SUGGESTED_COMMANDS)})\b")
+NAMES = "|".join(name for name in COMMANDS if name not in WITHOUT_MEMBER)
+COMMAND = re.compile(rf"(?<![\w./{{-])lepton (?:--dir|{NAMES})\b")
+"""Only `node.cli.suggestions` adds --dir."""
 # A marked --data means the data of an approval, which a remote user names with --dataset.
 OPTION = re.compile(r"(?<![\w{-])--(?!data\b)[a-z][a-z-]*")
 COMMAND_LINE = re.compile(r"lepton [a-z].*?(?:`|[.,;] |$)")
@@ -105,17 +123,20 @@ def test_messages_mark_their_options_and_commands():
         if STUDY_CODE.match(file) or "lepton " in source:
             faults += [f"{file}:{literal.lineno}: {fault}" for literal, fault in faults_in(file, ast.parse(source))]
 
-    assert faults == [], "Use Message.of, with {--option}, {lepton command} or a field."
+    assert faults == [], "Use Message.of, with {--option}, {lepton command}, {lepton command elsewhere} or a field."
 
 
 @pytest.mark.parametrize(
     ("source", "faults"),
     [
         ('Error(f"{name}: pass --by")', ["--by"]),
-        ('Error("run: lepton study amend --k 3")', ["lepton study amend"]),
+        ('Error("run: lepton study amend --k 3")', ["lepton study"]),
+        ('Error("ask them to run lepton doctor")', ["lepton doctor"]),
+        ('Error(f"run: lepton --dir {root} run")', ["lepton --dir", "--dir"]),
+        ('Message.of("ask them to run {lepton doctor elsewhere}")', []),
         ('Error(f"invalid: {error}")', ["error"]),
         ('Message.of("Run {lepton study amend} --k 3. Or pass --by")', ["--by"]),
-        ('Message.of("pass {--by}, or run: lepton data extract --to FOLDER")', []),
+        ('Message.of("pass {--by}, or run: {lepton data extract} --to FOLDER")', []),
     ],
 )
 def test_the_check_finds_unmarked_text(source, faults):

@@ -48,7 +48,9 @@ def add(tmp_path):
 
 
 async def printed_by(member, command):
-    result = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(member.folder.root), *command.split()])
+    result = await asyncio.to_thread(
+        CliRunner().invoke, lepton, command.split(), env={"LEPTON_DIR": str(member.folder.root)}
+    )
     assert result.exit_code == 0, result.output
     return result.output
 

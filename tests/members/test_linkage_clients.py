@@ -69,8 +69,10 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
             assert sentence in proposed
         id_ = re.search(r"Proposed linkage (\w+)", proposed)[1]
         await cluster.until_height(m1.height)
-        waits = f"A linkage of m1 and m2 waits for your approval This waits for you: lepton linkage show {id_[:8]}"
-        assert waits in await type_at(m2, "status")
+        waits = "A linkage of m1 and m2 waits for your approval This waits for you: lepton --dir "
+        status = await type_at(m2, "status")
+        assert waits in status
+        assert f"linkage show {id_[:8]}" in status
         approve = ("linkage", "approve", id_, "--yes", "--wait")
         assert "pass --ids-max" in await type_at(m2, *approve, "--dataset", "registry", "--id", "person")
         too_few = await type_at(m2, *approve, "--dataset", "registry", "--id", "person", "--ids-max", "5")

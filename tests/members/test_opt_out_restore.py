@@ -61,7 +61,7 @@ async def test_a_study_pauses_until_the_exclusion_is_repeated(tmp_path, keeps_tr
         async with owner(m2 := bench.cluster["m2"]) as member:
             assert "m2 refused: It has paused the study" in (await bench.ended(await bench.ask()))["reason"]
             status = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(m2.folder.root), "status"])
-            assert "lepton data resume rows" in " ".join(status.output.replace("│", " ").split())
+            assert "data resume rows" in " ".join(status.output.replace("│", " ").split())
             await member.data.exclude("rows", column="id", ids=[7])
             assert (await member.status())["paused_data"] == {}
             await member.studies.approve(study)

@@ -61,7 +61,9 @@ async def only(member, kind):
 
 
 async def command(cluster, *words):
-    result = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(cluster[M1].folder.root), *words])
+    result = await asyncio.to_thread(
+        CliRunner().invoke, lepton, words, env={"LEPTON_DIR": str(cluster[M1].folder.root)}
+    )
     assert result.exit_code == 0, result.exception
     return result.stdout
 

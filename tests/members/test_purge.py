@@ -191,7 +191,7 @@ async def test_model_remove_names_the_other_rounds_and_is_recorded(tmp_path):
         document = await command(m1, "model", "remove", f"{id_[:8]}/1", "--json")
 
         assert "other rounds' models" in text.stdout
-        assert f"lepton purge {id_[:8]}" in " ".join(text.stdout.split())
+        assert f"lepton --dir {m1.folder.root} purge {id_[:8]}" in " ".join(text.stdout.split())
         assert (json.loads(document.stdout)["remaining_rounds"], len(models_of(m1, id_))) == ([0, 2], 2)
         recorded = [(entry["fields"]["job"], entry["fields"]["round"]) for entry in events(m1, "model-removed")]
         assert recorded == [(id_, 3), (id_, 1)]

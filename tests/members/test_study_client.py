@@ -61,8 +61,9 @@ async def test_a_blocked_query_is_unblocked_by_the_remedy_that_the_approval_name
         study = await net.propose(rows)
         with pytest.raises(InvalidArgument, match=f"waiting for m2 to run: lepton study approve {study[:8]}"):
             await net.analyst.stats.count()
-        assert f"lepton study approve {study[:8]}" in (await net.run("m2", "status")).output
-        assert "lepton study" not in (await net.run("m1", "status")).output
+        at_m2 = f"lepton --dir {net.cluster['m2'].folder.root}"
+        assert f"{at_m2} study approve {study[:8]}" in (await net.run("m2", "status")).output
+        assert "study approve" not in (await net.run("m1", "status")).output
         prompt = await net.run("m2", f"study approve {study[:8]} --data rows.csv --details")
         assert "add --yes" in str(prompt.exception)
         for text in ("levels control, drug", "--no-trim-cohorts", "not differential privacy", "age, cholesterol"):
@@ -117,9 +118,7 @@ async def test_amendments_fit_another_site_and_add_the_cohort_that_a_refusal_ask
         with pytest.raises(AnalyticsError, match="rows that R would use") as refusal:
             await net.analyst.stats.histogram("cholesterol")
         proposed = await net.run("m1", str(refusal.value).partition("run: ")[2])
-        assert (
-            await net.run("m2", re.search(r"lepton study approve \w+", proposed.output)[0] + " --yes")
-        ).exit_code == 0
+        assert (await net.run("m2", re.search(r"study approve \w+", proposed.output)[0] + " --yes")).exit_code == 0
         assert (await net.analyst.stats.histogram("cholesterol")).json["rows"] == 180
 
         file = tmp_path / "edited.toml"
@@ -168,7 +167,7 @@ async def test_an_unlisted_query_waits_for_a_person_and_the_quota_ends_the_study
         await net.synced(await net.owner.studies.approve(await net.propose(trial_rows(1), restrict), "rows.csv"))
 
         task, query = await ask()
-        assert f"lepton stats approve {query}" in (await net.run("m2", "status")).output
+        assert f" stats approve {query}" in (await net.run("m2", "status")).output
         await net.owner.stats.approve(query)
         assert net.questions[-1].notes[0] == "m1 asks: count"
         assert (await task).json["rows"] == 200

@@ -122,14 +122,14 @@ class Operator:
             first = second
         if first.startswith("install a newer"):
             first = second
-        command = re.search(r"run: lepton (--dir [^,]+)", first)
+        command = re.search(r"run: lepton ([^,]+)", first)
         if re.search("(stop|restart) the daemon", first):
             await self.stop()
         if command and self.member.node is None:
-            await run_command(*shlex.split(command[1]))
+            await run_command("--dir", self.root, *shlex.split(command[1]))
         elif command:
             async with self.member.serving():
-                await run_command(*shlex.split(command[1]))
+                await run_command("--dir", self.root, *shlex.split(command[1]))
         elif "#if-the-journal-is-damaged-or-lost" in first:
             self.take_from_backup(path)
             self.member.folder.votes.unlink()

@@ -149,8 +149,8 @@ class DateReader(NumberReader):
         return [
             Message.error(
                 "not-a-date",
-                "{column}: {value!r} in row {row} is not a date such as 2024-01-31. Convert the column with `lepton "
-                "data convert`, or if it means missing, pass {missing}",
+                "{column}: {value!r} in row {row} is not a date such as 2024-01-31. Convert the column with "
+                "`{lepton data convert}`, or if it means missing, pass {missing}",
                 column=self.name,
                 value=text[:_SHOWN_CHARACTERS_MAX],
                 row=row,
@@ -219,7 +219,7 @@ class LevelReader:
         if len(self.column.levels) != 2 or len(self.values) < NOTED_ROWS_MIN or self.coded or self.undeclared:
             return []
         levels = pa.array(self.column.levels).take(pa.array(self.values, mask=self.values < 0))
-        return [f"{self.name}: {UNDECLARED}"] if is_checkbox(self.name, levels) else []
+        return [f"{self.name}: " + UNDECLARED] if is_checkbox(self.name, levels) else []
 
     def finish(self, rows: int) -> None:
         """Match the values. That needs all of them: 4.10 is not 4.1 in a column that has both."""
@@ -263,7 +263,7 @@ class LevelReader:
         return Message.error(
             "levels-coded-differently",
             "{column}: none of your {values} is in the study, which has {levels}; {why}. Recode them with "
-            "`lepton data convert`, or pass {omit} to take part without the column. Only if they are different "
+            "`{lepton data convert}`, or pass {omit} to take part without the column. Only if they are different "
             "categories, run: {amend}",
             column=name,
             values=_levels(list(self.undeclared)),
@@ -332,9 +332,9 @@ class LevelReader:
             problems.append(
                 Message.error(
                     "undeclared-levels",
-                    "{column}: undeclared {values}; the study has {levels}. Recode other spellings with `lepton data "
-                    "convert`. To add new levels, run: {amend}. Or pass {missing} to read that as missing and keep it "
-                    "private, or {omit} to take part without the column",
+                    "{column}: undeclared {values}; the study has {levels}. Recode other spellings with "
+                    "`{lepton data convert}`. To add new levels, run: {amend}. Or pass {missing} to read that as "
+                    "missing and keep it private, or {omit} to take part without the column",
                     column=name,
                     values=_levels(common),
                     levels=listed(self.column.levels),

@@ -21,7 +21,7 @@ def range_findings(plan: Plan, frame: Frame) -> list[str]:
                 column=name,
                 reason=reason,
                 advice=Message.of(
-                    "Check the unit and the thousands separator, and fix the file with lepton data convert"
+                    "Check the unit and the thousands separator, and fix the file with {lepton data convert}"
                 ),
             )
             findings.append(finding)

@@ -53,7 +53,7 @@ def describe_others(name: str, undeclared: Mapping[str, int], declared: Mapping[
         return Message.finding(
             "levels-may-be-respelled",
             "{column}: {values} would be read as {other!r}, and none of your rows has {absent}. If those are the same "
-            "categories, recode them with `lepton data convert`. To add a level instead, run: {lepton study amend} "
+            "categories, recode them with `{lepton data convert}`. To add a level instead, run: {lepton study amend} "
             "{level}",
             column=name,
             values=listed(undeclared),

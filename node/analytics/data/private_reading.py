@@ -196,7 +196,7 @@ class _Levels(_Reader):
     def advice(self) -> str:
         return Message.of(
             "To drop these rows from the study, pass {drop_undeclared}. The study has the levels {levels}. Recode "
-            "other spellings with `lepton data convert`, or add a public level with: {lepton study amend} {level}",
+            "other spellings with `{lepton data convert}`, or add a public level with: {lepton study amend} {level}",
             drop_undeclared=remedy("drop_undeclared", self.name),
             levels=listed(self._column.levels),
             level=option("--level", self.name, "LEVEL"),
@@ -285,7 +285,7 @@ def _doubts(reader: _Reader, frame: Frame, choices: Choices, read_as: ReadAs, ro
         is_doubtful = ticks(pa.array(marks))[1].to_pylist()
         if crosses := [mark for mark, is_cross in zip(marks, is_doubtful, strict=True) if is_cross]:
             text = Message.of(
-                "{name}: {marks} counts as yes, beside check marks. Recode it with `lepton data convert`",
+                "{name}: {marks} counts as yes, beside check marks. Recode it with `{lepton data convert}`",
                 name=name,
                 marks=listed(crosses),
             )

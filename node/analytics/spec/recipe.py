@@ -9,6 +9,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.query import Query
 from node.base.errors import describe_errors
+from node.base.messages import Message
 
 STATISTICS: Final = "statistics"
 """The name of the algorithm."""
@@ -49,5 +50,5 @@ def _parse(recipe: bytes) -> _Recipe:
     if not 1 <= parsed.version <= QUERY_VERSION:
         raise AnalyticsError("The query's version is invalid, or from a newer release. Upgrade Lepton.")
     if encode_recipe(parsed.query, parsed.version) != recipe:
-        raise AnalyticsError("The query's encoding is not canonical. Ask it with `lepton stats`.")
+        raise AnalyticsError(Message.of("The query's encoding is not canonical. Ask it with `{lepton stats}`."))
     return parsed

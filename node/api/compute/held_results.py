@@ -3,13 +3,14 @@
 from pathlib import Path
 from typing import Any, Final
 
+from node.base.messages import Message
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.engine.tasks import TaskStore
 from node.ledger.contracts.tasks import RangeId
 
 TEXT_BYTES_MAX: Final = 1 << 20
-NOT_SHOWN: Final = (
-    "(This file is large or not text. The operator can decrypt it on the server with: lepton task review)"
+NOT_SHOWN: Final = Message.of(
+    "(This file is large or not text. The operator can decrypt it on the server with: {lepton task review})"
 )
 
 

@@ -50,7 +50,7 @@ async def require_sandbox_for_others(session: Session) -> None:
         raise InvalidArgument(
             Message.of(
                 "nothing was changed, because this machine has no sandbox for other members' programs. The operator "
-                "can find the cause on the server with: lepton doctor"
+                "can find the cause on the server with: {lepton doctor}"
             )
         )
 

@@ -88,8 +88,8 @@ async def require_sandbox(session: Session) -> None:
     if await session.client.sandbox_failure() is not None:
         raise InvalidArgument(
             Message.of(
-                "a remote user's task runs only in the sandbox, and the server has none. Ask its administrator to run: "
-                "lepton doctor"
+                "a remote user's task runs only in the sandbox, and the server has none. Ask its administrator to "
+                "run: {lepton doctor}"
             )
         )
 

@@ -17,6 +17,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.text.column_types import schema_type
 from node.base.codec import decode
+from node.base.messages import Message
 from node.base.spellings import fold, match_names
 from node.base.table_formats import TABLE_KINDS
 from node.ledger.contracts import schemas, sharing
@@ -37,7 +38,9 @@ async def read_catalog(session: Session, word: str) -> Catalog:
     def read() -> Catalog:
         with stored_ledger(Folder(session.folder)) as state:
             if state.get(MEMBERS_KEY) is None:
-                raise InvalidArgument(f"{org} has no ledger yet; start its daemon with: lepton run")
+                raise InvalidArgument(
+                    Message.of("{org} has no ledger yet; start its daemon with: {lepton run}", org=org)
+                )
             return catalog_of(state, word)
 
     return await run_in_thread(read)

@@ -82,7 +82,7 @@ def inherited_schema_note(new: NewVersion, *, is_valid: bool) -> str:
         return Message.finding("schema-kept", "this version keeps the schema {schema}", schema=new.schema)
     return Message.finding(
         "schema-dropped",
-        "the rows don't match {schema}, the schema of the latest version of {name}; lepton data check shows why. "
+        "the rows don't match {schema}, the schema of the latest version of {name}; {lepton data check} shows why. "
         "Without a schema, the catalog would lose the levels and units. Correct the rows, or pass {option}",
         schema=new.schema,
         name=new.name,

@@ -111,8 +111,8 @@ def remaining_uses(
             )
             yield Message.finding(
                 "fetched-data-remains",
-                "{recipient} can go on using anything that it has fetched, also in running jobs and studies. To "
-                "end its grant, run: lepton data {command}",
+                "{recipient} can go on using anything that it has fetched, also in running jobs and studies. To end "
+                "its grant, run: {lepton data} {command}",
                 recipient=grant["recipient"],
                 command=command,
             )

@@ -35,11 +35,11 @@ async def verify_vault(session: Session, name: str | None, progress: Progress) -
     for version in versions:
         problems += await run_in_thread(partial(_verify_version, vault, version, advance))
     lost = await run_in_thread(lambda: read_lost(session, name))
-    problems += [Problem(one.name, one.version, None, f"{one.message}: {one.advice()}") for one in lost]
+    problems += [Problem(one.name, one.version, None, one.message + ": " + one.advice) for one in lost]
     if name is None:
         stores = Stores(Folder(session.folder), session.settings.org_id, vault)
         others = await run_in_thread(lambda: find_damage(chain(sealed_parts(stores), replica_parts(stores))))
-        problems += [Problem("", 0, None, f"{damage.says}: {damage.advice}") for damage in others]
+        problems += [Problem("", 0, None, damage.says + ": " + damage.advice) for damage in others]
     return Verified(len(versions) + len(damages) + len(lost), tuple(problems), tuple(orphans))
 
 

@@ -85,7 +85,8 @@ async def erase(session: Session, name: str | None) -> Erased:
     for each in (each for each in removed if each.strays.fault):
         kept.append(
             Message.of(
-                "Could not delete the chunks of version {number} of {name}: {fault}. To retry, run: lepton data verify",
+                "Could not delete the chunks of version {number} of {name}: {fault}. To retry, run: "
+                "{lepton data verify}",
                 number=each.version,
                 name=each.name,
                 fault=each.strays.fault,

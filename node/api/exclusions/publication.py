@@ -61,7 +61,7 @@ async def usable_numbers(
             Message.note(
                 "replacement-granted",
                 "Version {number} is retired, so version {replacement} stands for it. The ledger doesn't show that, so "
-                "tell {org} to run: {lepton data fetch} {data} --version {replacement}",
+                "tell {org} to run: {lepton data fetch elsewhere} {data} --version {replacement}",
                 number=number,
                 replacement=each.number,
                 org=recipient,

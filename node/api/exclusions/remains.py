@@ -37,8 +37,8 @@ def untraced(places: Whereabouts) -> Iterator[str]:
     for data in places.untraced:
         yield (
             Message.of(
-                "{data} is derived from unknown sources, so it may have these persons too. To see its "
-                "replicas, run: lepton data show {quoted}",
+                "{data} is derived from unknown sources, so it may have these persons too. To see its replicas, run: "
+                "{lepton data show} {quoted}",
                 data=data,
                 quoted=shlex.quote(data),
             )
@@ -98,7 +98,12 @@ def retired_replicas(folder: Folder, places: Whereabouts) -> list[Replica]:
 def release_command(replica: Replica) -> str:
     """The command that has it deleted."""
     name = shlex.quote(replica.data.partition("/")[2])
-    return f"lepton data release {name} --at {replica.holder} --version {replica.number}"
+    return Message.of(
+        "{lepton data release} {name} --at {holder} --version {number}",
+        name=name,
+        holder=replica.holder,
+        number=replica.number,
+    )
 
 
 def _retired_copies(folder: Folder, vault: Vault, places: Whereabouts) -> dict[str, set[Digest]]:

@@ -18,7 +18,7 @@ WAIT_S: Final = 60.0
 POLL_S: Final = 0.05
 KEEP_RUNNING: Final = Message.of(
     "The other members may still need your vote to complete your departure. Keep the daemon running until "
-    "{lepton network members} at another member shows you as removed."
+    "{lepton network members elsewhere} at another member shows you as removed."
 )
 
 

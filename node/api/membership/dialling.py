@@ -49,14 +49,15 @@ async def _dial(router: Router, address: str, card: Card) -> str:
             certificate = await presented_certificate(router, address, DIAL_S)
     except (LinkError, TimeoutError) as error:
         return Message.of(
-            "{org} doesn't answer at {address}: {reason}. If its daemon runs, ask its operator to run lepton doctor.",
+            "{org} doesn't answer at {address}: {reason}. If its daemon runs, ask its operator to run "
+            "{lepton doctor elsewhere}.",
             org=org,
             address=address,
             reason=str(error) or "timed out",
         )
     if certificate != card.body.tls_certificate:
         return Message.of(
-            "Another server than {org} answers at {address}. Ask its operator to run lepton doctor.",
+            "Another server than {org} answers at {address}. Ask its operator to run {lepton doctor elsewhere}.",
             org=org,
             address=address,
         )

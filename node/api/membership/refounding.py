@@ -60,7 +60,11 @@ async def cancel(session: Session) -> None:
 def _member_folder(session: Session) -> Folder:
     folder, org = Folder(session.folder), session.settings.org
     if not folder.genesis.exists():
-        raise InvalidArgument(f"{org} belongs to no network; a new organisation joins with: lepton network join INVITE")
+        raise InvalidArgument(
+            Message.of(
+                "{org} belongs to no network; a new organisation joins with: {lepton network join} INVITE", org=org
+            )
+        )
     return folder
 
 

@@ -32,7 +32,7 @@ from node.edge.rpc.actor import caller
 
 _ADVICE: Final = {
     Kind.MEMBER: Message.of(
-        "Call that member, and compare these keys with its output of `lepton card`. Their holder gets "
+        "Call that member, and compare these keys with its output of `{lepton card elsewhere}`. Their holder gets "
         "everything that your permits allow that member."
     ),
     Kind.AUTOMATIC: Message.of(

@@ -198,8 +198,8 @@ def _explanation(reach: Reach, permit: Permit, org: OrgId, refusal: Refusal) -> 
         case Refusal.KEY_WITHHELD:
             return Message.note(
                 "key-withheld",
-                "The key is withheld, because {data} has a privacy budget. To release it, run: lepton "
-                "privacy release-key {data} --to {org}",
+                "The key is withheld, because {data} has a privacy budget. To release it, run: "
+                "{lepton privacy release-key} {data} --to {org}",
                 data=data,
                 org=org,
             )

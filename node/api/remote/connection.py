@@ -256,9 +256,12 @@ class Connection:
         error["message"] = edited(error["message"], _printable)
         if error["type"] == "Unauthorized":
             raise Unauthorized(
-                f"{url} refused the token: it is wrong, expired or revoked, or is from a dashboard link. Ask an admin "
-                f"for a new one (`lepton user add --token`), and run `lepton login {url}`; "
-                "if LEPTON_TOKEN is set, it is used instead"
+                Message.of(
+                    "{url} refused the token: it is wrong, expired or revoked, or is from a dashboard link. Ask an "
+                    "admin for a new one (`{lepton user add elsewhere} --token`), and run `lepton login {url}`; if "
+                    "LEPTON_TOKEN is set, it is used instead",
+                    url=url,
+                )
             )
         if error["type"] == "NotFound":
             raise RemoteError(f"{error['message']} The server may have an older version of Lepton than this client.")

@@ -12,6 +12,7 @@ from pydantic import TypeAdapter, ValidationError
 from node.api.errors import InvalidArgument
 from node.api.remote.errors import Unauthorized
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.messages import Message
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +54,9 @@ def find_login(url: str, token: str | None = None, ca_file: Path | str | None = 
     if not token:
         raise Unauthorized(f"there is no token for {url}; run `lepton login {url}`, or set LEPTON_TOKEN")
     if not re.fullmatch("[!-~]{1,1000}", token):
-        raise Unauthorized("this is not a token: paste only the token that `lepton user add --token` printed")
+        raise Unauthorized(
+            Message.of("this is not a token: paste only the token that `{lepton user add elsewhere} --token` printed")
+        )
     ca_file = ca_file or os.environ.get("LEPTON_CA_FILE") or stored.ca_file
     return Login(url, token, None if ca_file is None else Path(ca_file).expanduser().absolute())
 

@@ -49,7 +49,7 @@ def forecast_report(analysis: Analysis, study: Study, paid: Paid | None) -> Repo
     if paid:
         problem = f"Query {short(paid.query['id'])} has paid for this result, so the command shows it for free."
     else:
-        problem = (why := why_unaffordable(study, cost)) and f"This would be refused: {why}"
+        problem = (why := why_unaffordable(study, cost)) and "This would be refused: " + why
     warnings = tuple(filter(None, (problem, _swamping(rows))))
     json = {
         "kind": analysis.query.kind,

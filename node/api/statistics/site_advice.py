@@ -24,8 +24,8 @@ def with_site_advice(reason: str, sizes: Mapping[str, int], k: int, study: str =
         return reason
     return Message.of(
         "{reason} The likeliest cause is {sites}. You can drop such a site from the study, but do that last: each "
-        "other site then checks its own cells in every query. Have it run `{lepton study allow-without-me} {study}`, "
-        "and then run: {lepton study amend} {study} {without}",
+        "other site then checks its own cells in every query. Have it run `{lepton study allow-without-me elsewhere} "
+        "{study}`, and then run: {lepton study amend} {study} {without}",
         reason=reason,
         study=study,
         sites=" or ".join(f"{name} ({sizes[name]:,} rows)" for name in small),

@@ -63,7 +63,7 @@ async def prepared_approval(
         raise InvalidArgument(
             Message.of(
                 "a private study is charged to a data set's privacy budget, and a file has none. Add the file with "
-                "`{lepton data add}`, set its budget with `lepton privacy budget`, and approve with {--dataset NAME}"
+                "`{lepton data add}`, set its budget with `{lepton privacy budget}`, and approve with {--dataset NAME}"
             )
         )
     choices = parse_choices(**options, open_columns=plan_of(details).open_columns if details["plan"] else ())

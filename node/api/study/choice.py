@@ -49,8 +49,8 @@ def plan_of(study: Study) -> Plan:
         raise InvalidArgument(
             Message.error(
                 "invalid-plan",
-                "the plan of study {study} is invalid, or from a newer version of Lepton; ask {proposer} to "
-                "replace it with: {lepton study amend} {study} --file FILE",
+                "the plan of study {study} is invalid, or from a newer version of Lepton; ask {proposer} to replace "
+                "it with: {lepton study amend elsewhere} {study} --file FILE",
                 study=short(study["id"]),
                 proposer=study["proposer"],
             )
@@ -69,7 +69,8 @@ def why_unusable(study: StudySummary, org: str) -> str:
     if study["state"] == "proposed":
         return Message.error(
             "study-not-approved",
-            "study {study} is waiting for {awaited} to run: {lepton study approve} {study}",
+            "study {study} is waiting for {awaited} to run: {approve} {study}",
+            approve=Message.command("study approve" if org in study["awaited"] else "study approve elsewhere"),
             study=id_,
             awaited=some_of(study["awaited"]),
         )

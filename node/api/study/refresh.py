@@ -150,7 +150,7 @@ def _waiting_notes(study: StudySummary, offline: set[str]) -> Iterator[str]:
         yield Message.note(
             "refresh-needs-approval",
             "The refresh needs an approver at {members}. Each can use the dashboard, or run: "
-            "{lepton study approve} {study}",
+            "{lepton study approve elsewhere} {study}",
             study=short(study["id"]),
             members=", ".join(study["deferred"]),
         )

@@ -37,8 +37,8 @@ async def with_changes(
     if protocol < CHANGES_SINCE:
         raise InvalidArgument(
             Message.of(
-                "changing a program's job needs protocol version {needed}, but the network has {protocol}. "
-                "Run `lepton network upgrade`",
+                "changing a program's job needs protocol version {needed}, but the network has {protocol}. Run "
+                "`{lepton network upgrade}`",
                 needed=CHANGES_SINCE,
                 protocol=protocol,
             )

@@ -61,12 +61,15 @@ async def why_absent(session: Session, job: Job, version: ModelVersion, model: s
     """Say what to do about a job's model that is not in the member's folder."""
     org = (await session.client.status())["org"]
     if org in job["left_out"]:
-        return (
-            "this member left the job, and gets no later models; name an earlier round, such as "
-            f"{job['id'][:16]}/1, and restore it with lepton model restore if it is missing"
+        return Message.of(
+            "this member left the job, and gets no later models; name an earlier round, such as {id}/1, and "
+            "restore it with {lepton model restore} if it is missing",
+            id=job["id"][:16],
         )
     if org in job["participants"]:
-        return f"the model is not in the member's folder; restore it with: lepton model restore {model}"
+        return Message.of(
+            "the model is not in the member's folder; restore it with: {lepton model restore} {model}", model=model
+        )
     reason = f"only a job's participants have its models, and this member took no part in job {job['id'][:16]}"
     parent = {"job": version["job"], "training_round": version["training_round"]}
     for result in await session.client.models(b""):

@@ -17,6 +17,7 @@ from node.app.folder.settings import Folder, SettingsError
 from node.app.folder.stored_keys import StoredKey, public_key, read_stored_keys, record_rotated_card, write_stored_keys
 from node.app.text.timestamps import DAY_MS
 from node.base.crypto import Ed25519Signer
+from node.base.messages import Message
 from node.base.types import Card, CardBody, PublicKey, Signature, endorsement_signing_bytes
 from node.edge.storage import (
     FileMissing,
@@ -91,12 +92,18 @@ def activate_keys(root: Path, card: Card, passphrase: str) -> NextCard:
     """
     stored = read_stored_keys(root, card.body)
     if not stored:
-        raise SettingsError("no new keys are waiting: check with lepton keys show, or run lepton keys rotate first")
+        raise SettingsError(
+            Message.of("no new keys are waiting: check with {lepton keys show}, or run {lepton keys rotate} first")
+        )
     keys = {name: open_key(root, name, passphrase, key.generation) for name, key in stored.items()}
     for name, key in keys.items():
         if hashlib.sha256(key.public).hexdigest() != stored[name].sha256:
             path = key_path(root, name, key.generation)
-            raise SettingsError(f"{path} is not the key that was stored: repeat lepton keys rotate, and the backup")
+            raise SettingsError(
+                Message.of(
+                    "{path} is not the key that was stored: repeat {lepton keys rotate}, and the backup", path=path
+                )
+            )
     tls_days = TLS_DAYS
     if KeyName.TLS in stored:
         tls_days = stored[KeyName.TLS].tls_days
@@ -118,8 +125,11 @@ def reset_keys(root: Path, after_card: int, passphrase: str) -> Card:
             return card
         if not is_from_reset and card.body.sequence > after_card:
             raise SettingsError(
-                f"this folder already has card {card.body.sequence}, so --after-card must be at least that: a member "
-                "finds the number with lepton network members"
+                Message.of(
+                    "this folder already has card {sequence}, so --after-card must be at least that: a member finds "
+                    "the number with {lepton network members elsewhere}",
+                    sequence=card.body.sequence,
+                )
             )
         # New key files must have the same passphrase as the old ones.
         load_data_keys(root, passphrase)
@@ -164,8 +174,12 @@ def _require_room(root: Path, name: KeyName, old: CardBody, passphrase: str) -> 
     is_full = name in (KeyName.NODE, KeyName.TLS) and len(loaded) == GENERATIONS_MAX
     if is_full and open_key(root, name, passphrase, loaded[0]).public == public_key(old, name):
         raise SettingsError(
-            f"too many {name.name.lower()} keys were never published: run lepton keys activate, and then repeat this "
-            f"command. If that fails, move {key_path(root, name, loaded[1])} out of the folder instead"
+            Message.of(
+                "too many {name} keys were never published: run {lepton keys activate}, and then repeat this command. "
+                "If that fails, move {path} out of the folder instead",
+                name=name.name.lower(),
+                path=key_path(root, name, loaded[1]),
+            )
         )
 
 

@@ -139,7 +139,7 @@ class Renewal(Capability):
         warnings = [
             Message.note(
                 "key-missing",
-                "the {name} key on the ledger is missing here: restore its file, or run lepton keys rotate {name}",
+                "the {name} key on the ledger is missing here: restore its file, or run {lepton keys rotate} {name}",
                 name=name,
             )
             for name in self._holders.keys.lacking(card.body)
@@ -157,8 +157,8 @@ class Renewal(Capability):
             warnings.append(
                 Message.note(
                     "certificate-expired",
-                    "the TLS certificate has expired, so only membership transactions are accepted: run lepton keys "
-                    "rotate tls",
+                    "the TLS certificate has expired, so only membership transactions are accepted: run "
+                    "{lepton keys rotate} tls",
                 )
             )
         elif left_ms < EXPIRY_WARNING_MS:
@@ -166,7 +166,7 @@ class Renewal(Capability):
             warnings.append(
                 Message.note(
                     "certificate-expiring",
-                    "the TLS certificate expires in {days} {unit}: run lepton keys rotate tls",
+                    "the TLS certificate expires in {days} {unit}: run {lepton keys rotate} tls",
                     days=days,
                     unit="day" if days == 1 else "days",
                 )
@@ -208,8 +208,11 @@ class Renewal(Capability):
         own = card.body.org == self._org
         if own and (lacking := self._holders.keys.lacking(card.body)):
             raise OperatorRefusal(
-                f"the daemon has not loaded the new {' and '.join(lacking)} key in this member card; "
-                "to load it, run: lepton keys take"
+                Message.of(
+                    "the daemon has not loaded the new {lacking} key in this member card; to load it, run: "
+                    "{lepton keys take}",
+                    lacking=" and ".join(lacking),
+                )
             )
         call = encode(Present(card, endorsement))
         outcome = await self._submit(membership.NAME, "present", call, SUBMIT_WAIT_S)
@@ -219,7 +222,9 @@ class Renewal(Capability):
                     await self._wait_until_active(card)
             except TimeoutError as error:
                 raise OperatorRefusal(
-                    "the card is on the ledger, but its node key is not in force yet: check with lepton keys show"
+                    Message.of(
+                        "the card is on the ledger, but its node key is not in force yet: check with {lepton keys show}"
+                    )
                 ) from error
             self._organisation_key = card.body.organisation_key
             await self.keep_card()

@@ -28,6 +28,7 @@ from node.app.folder.lock import exclusive_lock
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.environment import PRIORITY_VARIABLE
+from node.base.messages import Message
 from node.base.sandbox.seccomp import filter_warning
 from node.base.threads import WatchedExecutor
 from node.base.types import Genesis, OrgId, chain_id
@@ -77,8 +78,11 @@ def run_daemon(
     folder = Folder(root)
     if not folder.genesis.exists():
         raise SettingsError(
-            f"{root} belongs to no network yet. Join one (lepton --dir {root} network join INVITE), "
-            f"or install its genesis file (lepton --dir {root} network install GENESIS)."
+            Message.of(
+                "{root} belongs to no network yet. Join one ({lepton network join} INVITE), or install its genesis "
+                "file ({lepton network install} GENESIS).",
+                root=root,
+            )
         )
     with exclusive_lock(folder):
         require_supported_formats(folder)

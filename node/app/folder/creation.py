@@ -11,6 +11,7 @@ from node.app.folder.settings import Folder, Settings, SettingsError, read_setti
 from node.app.folder.settings_file import set_setting
 from node.app.text.timestamps import DAY_MS
 from node.base.addresses import is_loopback
+from node.base.messages import Message
 from node.base.types import Card, Digest, Genesis, OrgId, Parameters, chain_id, is_org_id, predecessor_of
 from node.edge.storage import (
     PRIVATE_MODE,
@@ -152,10 +153,14 @@ def install_network(root: Path, genesis_file: Path) -> tuple[Genesis, Digest, bo
     is_later = founder_card is not None and card.body.sequence > founder_card.body.sequence
     if founder_card is not None and founder_card.body.organisation_key != card.body.organisation_key and not is_later:
         raise SettingsError(
-            f"the genesis lists a different organisation named {settings.org}, or its earlier keys. If you are a "
-            "newcomer, join with another --org and an empty --dir. If you have lost those keys, first run: lepton keys "
-            f"reset --after-card NUMBER. If the network has not started, ask the founders to draft it again "
-            f"with {folder.card}"
+            Message.of(
+                "the genesis lists a different organisation named {org}, or its earlier keys. If you are a newcomer, "
+                "join with another --org and an empty --dir. If you have lost those keys, first run: "
+                "{lepton keys reset} --after-card NUMBER. If the network has not started, ask the founders to draft "
+                "it again with {card}",
+                org=settings.org,
+                card=folder.card,
+            )
         )
     has_votes = folder.votes.exists() and folder.votes.stat().st_size > 0
     chain = chain_id(genesis.body)
@@ -163,8 +168,10 @@ def install_network(root: Path, genesis_file: Path) -> tuple[Genesis, Digest, bo
     if (has_votes or folder.genesis.exists() or folder.ledger.exists()) and not lost_genesis:
         advice = "use another folder for another network"
         if predecessor_of(genesis.body) is not None:
-            advice += ". If that one was refounded, first run lepton network refound with the new genesis file"
-        raise SettingsError(f"{root} already belongs to a network; {advice}")
+            advice += Message.of(
+                ". If that one was refounded, first run {lepton network refound} with the new genesis file"
+            )
+        raise SettingsError(f"{root} already belongs to a network; " + advice)
     new_log = folder.votes.with_name("votes.begun")
     new_log.unlink(missing_ok=True)
     if folder.votes.exists() and not lost_genesis:

@@ -10,6 +10,7 @@ from node.app.folder.settings import Folder, SettingsError, read_settings
 from node.app.folder.settings_file import set_setting
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.addresses import is_address, is_loopback
+from node.base.messages import Message
 from node.base.types import Card
 from node.edge.storage import load_organisation_key, read_card, write_card
 from node.edge.storage.identity import check_own_addresses, sign_card
@@ -52,8 +53,11 @@ def change_endpoints(root: Path, endpoints: Endpoints, prompt: Callable[[], str]
         _check(addresses)
         if _is_published(folder, card):
             raise SettingsError(
-                f"{settings.org} is already a member. Omit the address here, and change it with: "
-                f"lepton --dir {root} keys address HOST:PORT"
+                Message.of(
+                    "{org} is already a member. Omit the address here, and change it with: {lepton keys address} "
+                    "HOST:PORT",
+                    org=settings.org,
+                )
             )
         key = load_organisation_key(root, member_passphrase(root, settings, prompt), card.body.organisation_key)
         body = replace(card.body, sequence=card.body.sequence + 1, addresses=addresses)

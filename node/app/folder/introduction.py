@@ -118,7 +118,7 @@ def fork_message(introduction: Introduction) -> str:
     return Message.error(
         "download-forked",
         "Fork: the inviting member's block {goal} is on another history than this member's ledger. Compare the roster "
-        "code with other members. If theirs is the same, run lepton network join with an invite from one of them. "
+        "code with other members. If theirs is the same, run {lepton network join} with an invite from one of them. "
         "Otherwise, share no data, and join again in a new folder.",
         goal=introduction.checkpoint.height,
     )

@@ -25,6 +25,7 @@ from node.base.extras import require_complete
 from node.base.file_limits import OversizedError
 from node.base.format_tags import explain_newer_tag
 from node.base.limits import GROUP_IDS, PARTICIPANTS_MAX, QUOTA_MB, UNIT_CHARACTERS_MAX, is_unit
+from node.base.messages import Message
 from node.base.ml.accounting import DEFAULT_DELTA
 from node.base.names import OrgId, is_org_id
 from node.base.output_links import OUTPUTS_FOLDER
@@ -444,10 +445,8 @@ def read_settings(root: Path) -> Settings:
                 f"{root} has a card, but no {path.name}: restore it, or write a new one with the lines "
                 'org = "NAME" and listen = "0.0.0.0:7400", and passphrase_file = "FILE" if there is one'
             ) from error
-        raise SettingsError(
-            f"{root} has no {path.name}, so it is not a member's folder. To create one: "
-            f"lepton --dir {root} init --org NAME"
-        ) from error
+        template = "{root} has no {name}, so it is not a member's folder. To create one: {lepton init} --org NAME"
+        raise SettingsError(Message.of(template, root=root, name=path.name)) from error
     except OversizedError as error:
         raise SettingsError(f"{path} {error}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:

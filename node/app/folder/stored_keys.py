@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import assert_never
 
 from node.base.documents import read_object
+from node.base.messages import Message
 from node.base.types import Card, CardBody
 from node.edge.storage import PRIVATE_MODE, FileDamaged, KeyName, read_card, write_atomically, write_card
 from node.edge.storage.keys import KEYS_FOLDER, key_path
@@ -50,7 +51,9 @@ def read_stored_keys(root: Path, current: CardBody) -> dict[KeyName, StoredKey]:
     except FileNotFoundError:
         return {}
     except (KeyError, TypeError, ValueError) as error:
-        raise FileDamaged(f"{_path(root)} is damaged: delete it, and repeat lepton keys rotate") from error
+        raise FileDamaged(
+            Message.of("{path} is damaged: delete it, and repeat {lepton keys rotate}", path=_path(root))
+        ) from error
     return {
         name: key for name, key in stored.items() if key.sha256 != hashlib.sha256(public_key(current, name)).hexdigest()
     }

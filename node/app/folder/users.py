@@ -24,6 +24,7 @@ from node.app.folder.settings import Folder, SettingsError
 from node.app.operations.roles import ROLES, Role
 from node.app.text.timestamps import iso
 from node.base.extras import optional_imports
+from node.base.messages import Message
 from node.edge.rpc.actor import caller
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.files import make_private_folder, sync_folder
@@ -130,8 +131,11 @@ class Users:
             account = self.get(name) or _new_account(name)
             if account.roles:
                 raise SettingsError(
-                    f"the user {name} already exists; use lepton user roles to change their roles, or lepton user "
-                    "renew for a new link or token"
+                    Message.of(
+                        "the user {name} already exists; use {lepton user roles} to change their roles, or "
+                        "{lepton user renew} for a new link or token",
+                        name=name,
+                    )
                 )
             self._grant("user-added", account.model_copy(update={"roles": (new := parse_roles(roles))}), roles=new)
 
@@ -151,7 +155,9 @@ class Users:
         with self._locked():
             old = self._existing(name)
             if not old.roles:
-                raise SettingsError(f"{name} has no roles; to give them one, run: lepton user roles {name} ROLE")
+                raise SettingsError(
+                    Message.of("{name} has no roles; to give them one, run: {lepton user roles} {name} ROLE", name=name)
+                )
             if kind == "link" and name.startswith(SSO_PREFIX):
                 raise SettingsError(f"{name} uses single sign-on, and gets no link; for an API token, add --token")
             new = old.model_copy(update={"credentials": {**old.credentials, kind: credential}})
@@ -192,7 +198,13 @@ class Users:
         with self._locked():
             old = self._existing(name)
             if id_ not in old.assigned:
-                raise SettingsError(f"{name} is not assigned to that {subject}; to check, run: lepton user list")
+                raise SettingsError(
+                    Message.of(
+                        "{name} is not assigned to that {subject}; to check, run: {lepton user list}",
+                        name=name,
+                        subject=subject,
+                    )
+                )
             new = old.model_copy(update={"assigned": tuple(other for other in old.assigned if other != id_)})
             self._restrict("user-unassigned", new, **{subject: id_})
 
@@ -300,7 +312,7 @@ def _parse(content: bytes) -> Account:
 
 
 def _unknown(name: str) -> SettingsError:
-    return SettingsError(f"this member has no user {name!r}; to list them: lepton user list")
+    return SettingsError(Message.of("this member has no user {name!r}; to list them: {lepton user list}", name=name))
 
 
 def _hash(key: str) -> str:

@@ -194,7 +194,7 @@ def _verified_model(job: Mapping[str, Any]) -> Buffer:
     if job["model_path"] is None:
         raise ContinuationError(
             Message.of(
-                "this member does not have the job's model; to fetch it, run: lepton model restore {job}",
+                "this member does not have the job's model; to fetch it, run: {lepton model restore} {job}",
                 job=job["id"][:16],
             )
         )
@@ -326,8 +326,8 @@ def _for_protocol(start: Start, protocol: int, warn: Callable[[str], None], *, r
     if not resume_schedule:
         warn(
             Message.of(
-                "The network has protocol version {protocol}, so the job's rounds are numbered on, and its "
-                "schedule resumes. To start it again, run `lepton network upgrade` and continue the job again.",
+                "The network has protocol version {protocol}, so the job's rounds are numbered on, and its schedule "
+                "resumes. To start it again, run `{lepton network upgrade}` and continue the job again.",
                 protocol=protocol,
             )
         )

@@ -211,7 +211,7 @@ def learner_of(
 
 
 def _lasting_outputs(folder: Folder, limit_mb: int, job: Digest) -> OutputSettings:
-    advice = f"Copy what you need and run `lepton job outputs {job.hex()[:16]} --delete`"
+    advice = Message.of("Copy what you need and run `{lepton job outputs} {job} --delete`", job=job.hex()[:16])
     return OutputSettings(job_outputs(folder, job), limit_mb, advice=advice)
 
 

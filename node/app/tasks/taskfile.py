@@ -380,8 +380,13 @@ def task_program(root: Path, path: Path, named: str, files: list[Path]) -> WorkP
     if len(allowed) == 1:
         return WorkProgram(named, allowed[0].read_text("utf-8"))
     raise TaskFileError(
-        f"{path}: there is no program {named!r}: use one of {', '.join(builtin_programs())}, a .py file or "
-        "folder next to the task file, or the digest of an allowed program (see lepton program list)"
+        Message.of(
+            "{path}: there is no program {named!r}: use one of {names}, a .py file or folder next to the task file, "
+            "or the digest of an allowed program (see {lepton program list})",
+            path=path,
+            named=named,
+            names=", ".join(builtin_programs()),
+        )
     )
 
 

@@ -1,6 +1,5 @@
 """`lepton backup` and `lepton restore`: one encrypted archive of a member."""
 
-import shlex
 import signal
 import sys
 import threading
@@ -27,7 +26,8 @@ from node.app.folder.backups import key_files, record_backup
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.app.text.timestamps import iso
-from node.cli.basics import CommandError, Json, console, print_json, print_text, sanitize
+from node.base.messages import Message
+from node.cli.basics import CommandError, Json, adapt, console, print_json, print_text, sanitize
 from node.cli.common import prompt_passphrase
 from node.cli.verbose import is_verbose
 from node.edge.storage import read_passphrase
@@ -90,8 +90,10 @@ def backup(
     _print_backup(verdict, deleted, json=json)
     if verdict.defects:
         raise CommandError(
-            f"this member is damaged, so {verdict.file} is incomplete. Keep your earlier backups, and run: "
-            f"lepton --dir {shlex.quote(str(root))} doctor"
+            Message.of(
+                "this member is damaged, so {file} is incomplete. Keep your earlier backups, and run: {lepton doctor}",
+                file=verdict.file,
+            )
         )
 
 
@@ -262,9 +264,9 @@ def _print_outside(summary: Summary) -> None:
 def _print_steps(heading: str, steps: list[NextStep]) -> None:
     print_text(f"\n{heading}")
     for step in steps:
-        print_text(_line(f"  - {step.text}"))
+        print_text(_line("  - " + step.text))
 
 
 def _line(text: str) -> str:
     """An archive's texts must not pass for lines of the command's own."""
-    return sanitize(text, keep_newlines=False)
+    return sanitize(adapt(text), keep_newlines=False)

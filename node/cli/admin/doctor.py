@@ -13,7 +13,7 @@ from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
 from node.app.folder.settings import SettingsError
 from node.app.text.units import counted
 from node.cli.admin.status import peers_table
-from node.cli.basics import CommandError, Json, console, error_code, print_json, print_text, sanitize
+from node.cli.basics import CommandError, Json, adapt, console, error_code, print_json, print_text, sanitize
 from node.cli.verbose import is_verbose
 
 CANNOT_RUN = 2
@@ -47,7 +47,7 @@ def doctor(
     try:
         snapshot = asyncio.run(gather(context.obj.dir, tests_gpus=gpu, is_full=full))
     except SettingsError as error:
-        typer.echo(f"lepton: {error}", err=True)
+        typer.echo(f"lepton: {adapt(str(error))}", err=True)
         if json:
             print_json({"error": str(error), "code": error_code(error)})
         raise typer.Exit(CANNOT_RUN) from error
@@ -104,5 +104,5 @@ def _findings_table(findings: list[Finding]) -> Table:
     table = Table("", "", Column("finding", overflow="fold"), Column("fix", overflow="fold"))
     for finding in findings:
         mark = Text(finding.severity.name.lower(), _COLOURS[finding.severity])
-        table.add_row(finding.area, mark, sanitize(finding.says), sanitize(finding.advice))
+        table.add_row(finding.area, mark, sanitize(adapt(finding.says)), sanitize(adapt(finding.advice)))
     return table

@@ -16,6 +16,7 @@ from node.app.folder.certificate_term import TLS_DAYS
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.base.toml_text import setting
 from node.cli.basics import CommandError, Json, print_json, print_note, print_table, print_text
 from node.cli.common import (
@@ -143,7 +144,7 @@ def reset(
         return
     print_text(f"Card {card.body.sequence} of {card.body.org} is in {file}. Back up the folder, and send the card.")
     print_text(f"Give the members your verification code, for example by phone: {code}")
-    print_text("They vote with: lepton network replace card.json")
+    print_text(Message.of("They vote with: {lepton network replace elsewhere} card.json"))
 
 
 @commands.command(name="passphrase")
@@ -270,9 +271,21 @@ def _print_new_card(renewed: Outcome | NextCard, card_out: Path | None, *, as_js
         return
     print_text(f"Wrote card {renewed.card.body.sequence} to {card_out}. Send it to another member.")
     if renewed.has_new_organisation_key:
-        print_text(f"It has a new organisation key, so the members must vote: lepton network replace {card_out.name}")
+        print_text(
+            Message.of(
+                "It has a new organisation key, so the members must vote: {lepton network replace elsewhere} {name}",
+                name=card_out.name,
+            )
+        )
     else:
-        print_text(f"That member publishes it with: lepton keys present {card_out.name}")
-    print_text(f"If you are suspended, the members must vote instead: lepton network admit {card_out.name}")
+        print_text(
+            Message.of("That member publishes it with: {lepton keys present elsewhere} {name}", name=card_out.name)
+        )
+    print_text(
+        Message.of(
+            "If you are suspended, the members must vote instead: {lepton network admit elsewhere} {name}",
+            name=card_out.name,
+        )
+    )
     code = code_of(renewed.card.body.organisation_key)
     print_text(f"Before a vote, give the members your verification code, for example by phone: {code}")

@@ -11,7 +11,7 @@ from node.app.folder.certificate_term import TLS_DAYS
 from node.app.folder.creation import LOOPBACK, create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.base.collector import permanent_imports
-from node.cli.basics import Json, print_json, print_table, print_text
+from node.cli.basics import Json, print_json, print_table, print_text, suggest
 from node.cli.common import prompt_new_passphrase, prompt_passphrase
 from node.edge.storage import read_card, readable_card
 
@@ -69,8 +69,8 @@ def init(
         join_listen=join_listen,
     )
     print_text(f"Created member {new_card.body.org} in {root}. Peers connect to {', '.join(new_card.body.addresses)}.")
-    print_text(f"To join a network, run: lepton --dir {root} network join INVITE")
-    print_text(f"To start a new one, run: lepton --dir {root} network found --name NAME")
+    print_text(f"To join a network, run: {suggest('network join')} INVITE")
+    print_text(f"To start a new one, run: {suggest('network found')} --name NAME")
 
 
 def card(context: typer.Context, json: Json = False) -> None:

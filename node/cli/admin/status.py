@@ -89,9 +89,9 @@ def _problem_rows(status: Status, daemon: DaemonInfo) -> list[Row]:
     if status.get("fails_everywhere"):
         rows.append(("failing", f"job {job_id}: Training failed at every participant. {NOT_AN_OUTAGE}"))
     if status["trouble"]:
-        rows.append(("error", f"job {job_id}: {status['trouble']}"))
+        rows.append(("error", f"job {job_id}: " + status["trouble"]))
     shown = status["worked_on"] if status["trouble"] else None
-    rows += [("error", f"job {id_[:16]}: {why}") for id_, why in daemon.failing_jobs.items() if id_ != shown]
+    rows += [("error", f"job {id_[:16]}: " + why) for id_, why in daemon.failing_jobs.items() if id_ != shown]
     return rows
 
 
@@ -108,11 +108,11 @@ def _activity_rows(status: Status, daemon: DaemonInfo) -> list[Row]:
             rows.append(("progress", "\n".join(working)))
     job_id = (status["worked_on"] or "")[:16]
     notes = [note for note in status["notes"] if is_verbose() or not is_detail(note)]
-    rows += [("note", sanitize(f"job {job_id}: {note}")) for note in notes]
+    rows += [("note", f"job {job_id}: " + note) for note in notes]
     rows += [
         ("pending", f"{each['what']}: in force here, not on the ledger yet") for each in status.get("withdrawals", ())
     ]
-    rows += [("keep until", sanitize(each["what"])) for each in status.get("purge_notices", ())]
+    rows += [("keep until", each["what"]) for each in status.get("purge_notices", ())]
     if daemon.halt_at is not None:
         rows.append(("halt height", f"{daemon.halt_at:,}"))
     return rows

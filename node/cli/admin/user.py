@@ -9,7 +9,7 @@ from node.api.users import DAYS, DAYS_MAX, Issued, Validity
 from node.app.folder.users import DAY_S
 from node.app.operations.roles import ROLES
 from node.app.text.units import counted
-from node.cli.basics import Json, console, print_json, print_note, print_table, print_text, sanitize
+from node.cli.basics import Json, console, print_json, print_note, print_table, print_text, sanitize, suggest
 from node.cli.common import call_member
 from node.cli.ordering import result_first
 
@@ -85,7 +85,7 @@ def list_users(context: typer.Context, json: Json = False) -> None:
         ]
         print_table("Users", ("user", "roles", "link until", "token until", "studies and jobs"), rows)
     else:
-        print_text("This member has no users. To add one, run: lepton user add NAME --role ROLE")
+        print_text(f"This member has no users. To add one, run: {suggest('user add')} NAME --role ROLE")
 
 
 @commands.command()

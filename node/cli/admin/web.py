@@ -9,7 +9,7 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.folder.users import DAY_S, Account, Users
 from node.app.text.timestamps import iso
 from node.app.text.units import counted
-from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text
+from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text, suggest
 from node.cli.common import call_member
 
 DAYS = 7
@@ -63,7 +63,9 @@ def web(
     # A user with more than a link keeps the rest.
     if account is not None and (_has_own_roles(account) or account.assigned):
         users.revoke(revoke, "link")
-        print_note(f"{revoke} remains a user, with any API token. To end all access, run: lepton user remove {revoke}")
+        print_note(
+            f"{revoke} remains a user, with any API token. To end all access, run: {suggest('user remove')} {revoke}"
+        )
     else:
         users.remove(revoke)
     if json:
@@ -95,8 +97,8 @@ def _print_link(folder: Folder, user: str | None, *, read_only: bool, days: int,
         return
     replaces = " It replaces their earlier link." if is_replaced else ""
     print_note(
-        f"This link gives {user} {_access(account.roles)} access for {counted(days, 'day')}.{replaces} "
-        f"To revoke it, run: lepton web --revoke {user}"
+        f"This link gives {user} {_access(account.roles)} access for {counted(days, 'day')}.{replaces} To revoke it, "
+        f"run: {suggest('web')} --revoke {user}"
     )
     if read_settings(folder.root).web.listen is None:
         print_note("The port changes when the daemon restarts. To keep it, set listen under [web] in node.toml.")
@@ -131,4 +133,4 @@ def _print_users(users: Users, *, json: bool) -> None:
         ]
         print_table("Dashboard users", ("user", "access", "valid until"), rows)
     else:
-        print_text("The dashboard has no named users. To add one, run: lepton web --user NAME --read-only")
+        print_text(f"The dashboard has no named users. To add one, run: {suggest('web')} --user NAME --read-only")

@@ -9,7 +9,6 @@ import typer
 
 from node.api.agreements import agreement_rows
 from node.api.cited_documents import file_sha256, new_salt, require_cited, salted_digest
-from node.base.messages import Message
 from node.cli.basics import (
     Accept,
     CommandError,
@@ -131,8 +130,7 @@ def draft(
     )
     if outcome.accepted and not json:
         drafted = call_member(context.obj, lambda member: member.agreements.get(outcome.id))
-        # The other parties run this, so it must not get this user's address.
-        command = f"{Message.command('agreement sign')} {outcome.id[:16]}"
+        command = f"{suggest('agreement sign elsewhere')} {outcome.id[:16]}"
         if document is not None:
             command += f" --document FILE --salt {salt}"
         console.print(f"Waiting for: {', '.join(drafted['missing'])}. To sign, run: {command}", soft_wrap=True)

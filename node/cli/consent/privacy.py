@@ -6,7 +6,7 @@ import typer
 
 from node.app.text.budgets import further_jobs
 from node.base.ml.accounting import epsilon_of
-from node.cli.basics import CommandError, Json, WithDerived, Yes, print_json, print_table, print_text
+from node.cli.basics import CommandError, Json, WithDerived, Yes, print_json, print_table, print_text, suggest
 from node.cli.common import call_member, publish
 from node.edge.rpc.privacy_shapes import JobUse, PrivacyBudget
 from node.learning.spec.privacy import describe_unit
@@ -92,7 +92,7 @@ def show(
     elif not budgets:
         print_text(
             f"{f'{dataset} has no' if dataset else 'No data set has a'} privacy budget. The owner sets one with: "
-            f"lepton privacy budget {dataset or 'DATASET'} --epsilon 8"
+            f"{suggest('privacy budget')} {dataset or 'DATASET'} --epsilon 8"
         )
         if dataset:
             _print_holders(call_member(context.obj, lambda member: member.privacy.holders(dataset)))
@@ -162,7 +162,10 @@ def _print_budget(entry: PrivacyBudget) -> None:
     if rows:
         print_table("", ["job or query", "name", "participant", "state", "ε", "share of the budget"], rows)
     if sum(use["cost"] for use in entry["charges"]) < entry["spent"]:
-        print_text(f"Not all charges are shown. To see more: lepton privacy show {data}, or lepton audit --data {data}")
+        print_text(
+            f"Not all charges are shown. To see more: {suggest('privacy show')} {data}, or {suggest('audit')} --data "
+            f"{data}"
+        )
     if entry["key_holders"]:
         print_text(f"Not bound by the budget, because they have the rows or a key: {', '.join(entry['key_holders'])}")
     _print_holders({name: orgs for name, orgs in entry.get("holders", {}).items() if name != data})

@@ -24,6 +24,7 @@ from node.cli.basics import (
     CommandError,
     Json,
     Yes,
+    adapt,
     console,
     print_json,
     print_note,
@@ -308,12 +309,12 @@ def verify(
     for orphans in () if json else result.strays:
         _print_orphans(orphans)
     for problem in result.problems:
-        typer.echo(problem.reason, err=True)
+        typer.echo(adapt(problem.reason), err=True)
     if result.problems:
         # Only fetched data sets are named OWNER/NAME.
         own = {(one.name, one.version) for one in result.problems if one.chunk is not None and "/" not in one.name}
         for damaged, version in sorted(own):
-            print_note(f"If it has replicas, run: lepton data restore {damaged} --version {version}")
+            print_note(f"If it has replicas, run: {suggest('data restore')} {damaged} --version {version}")
         chunks = sum(problem.chunk is not None for problem in result.problems)
         records = len(result.problems) - chunks
         parts = [counted(count, noun) for count, noun in ((chunks, "chunk"), (records, "record")) if count]

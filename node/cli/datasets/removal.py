@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from node.api.data_results import Removed, erasure_summary
-from node.cli.basics import INTEGER_MAX, Accept, Json, console, print_json, print_note, print_text
+from node.cli.basics import INTEGER_MAX, Accept, Json, console, print_json, print_note, print_text, suggest
 from node.cli.common import call_member
 from node.cli.ordering import result_first
 
@@ -88,13 +88,13 @@ def _print_removed(removed: Removed) -> None:
         print_text(f"That ended its use in: {', '.join(removed.ended)}")
     if removed.strays.fault:
         console.print(
-            f"Could not delete its chunks: {removed.strays.fault}. To retry, run: lepton data verify",
+            f"Could not delete its chunks: {removed.strays.fault}. To retry, run: {suggest('data verify')}",
             soft_wrap=True,
         )
     if removed.is_damaged:
         console.print("Its metadata was corrupt, so any chunks stored with --place were not deleted.")
     for replica in removed.copies:
-        command = f"lepton data release {name} --at {replica['holder']} --version {replica['version']}"
+        command = f"{suggest('data release')} {name} --at {replica['holder']} --version {replica['version']}"
         console.print(
             f"{replica['holder']} still has an encrypted replica. To delete it, run: {command}", soft_wrap=True
         )

@@ -7,7 +7,18 @@ from typing import Annotated, Any
 import typer
 
 from node.app.authoring.files.schemafile import RARE_ROWS, rare_categories, read_schema_file
-from node.cli.basics import Accept, CommandError, Json, Yes, console, print_json, print_table, sanitize, write_out
+from node.cli.basics import (
+    Accept,
+    CommandError,
+    Json,
+    Yes,
+    console,
+    print_json,
+    print_table,
+    sanitize,
+    suggest,
+    write_out,
+)
 from node.cli.common import call_member, publish
 from node.cli.daemon import print_truncation_hint
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
@@ -81,7 +92,7 @@ def new(
             soft_wrap=True,
         )
     console.print(
-        f"Wrote {out}. Add units, meanings and ranges, then run: lepton schema register {out}", soft_wrap=True
+        f"Wrote {out}. Add units, meanings and ranges, then run: {suggest('schema register')} {out}", soft_wrap=True
     )
 
 
@@ -107,7 +118,7 @@ def register(
         lambda member: member.schemas.register(file, accept=accept or ()),
         yes=yes,
         json=json,
-        done=f"Registered the schema in {file}. To see its version, run: lepton schema list",
+        done=f"Registered the schema in {file}. To see its version, run: {suggest('schema list')}",
     )
 
 
@@ -130,7 +141,7 @@ def list_schemas(
         ["schema", "columns", "description"],
         [(schema["schema"], schema["columns"], schema["about"]) for schema in schemas],
     )
-    print_truncation_hint(schemas, "lepton schema show OWNER/NAME")
+    print_truncation_hint(schemas, f"{suggest('schema show')} OWNER/NAME")
 
 
 @commands.command()

@@ -13,6 +13,7 @@ from node.api.tables import Checked
 from node.app.text.units import counted
 from node.base.config_files import read_config_text
 from node.base.file_limits import OversizedError
+from node.base.messages import Message
 from node.cli.basics import (
     INTEGER_MAX,
     Accept,
@@ -78,8 +79,13 @@ def check(
         print_validation(checked)
     if checked.fit.misfits:
         raise CommandError(
-            f"{checked.table} does not match {checked.schema}: {counted(checked.fit.misfits, 'violation')} in "
-            f"{counted(checked.fit.rows, 'row')}; to fix the data, use: lepton data convert"
+            Message.of(
+                "{table} does not match {schema}: {violations} in {rows}; to fix the data, use: {lepton data convert}",
+                table=checked.table,
+                schema=checked.schema,
+                violations=counted(checked.fit.misfits, "violation"),
+                rows=counted(checked.fit.rows, "row"),
+            )
         )
 
 

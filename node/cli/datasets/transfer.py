@@ -10,7 +10,7 @@ from rich.progress import MofNCompleteColumn, Progress, TaskID, TimeElapsedColum
 from node.api import Member
 from node.api.shapes import Arrival
 from node.app.text.units import counted
-from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, console, print_json, print_table
+from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, console, print_json, print_table, suggest
 from node.cli.common import call_member, publish
 from node.cli.progress import progress_display
 
@@ -86,7 +86,7 @@ def replicate(
 
     Example: lepton data replicate patients --at zurich
     """
-    done = f"Asked {at} to store a replica of {name}. To see its state, run: lepton data show {name}"
+    done = f"Asked {at} to store a replica of {name}. To see its state, run: {suggest('data show')} {name}"
     publish(
         context.obj, lambda member: member.sharing.replicate(name, at, version=version), yes=yes, json=json, done=done
     )

@@ -9,6 +9,7 @@ import typer
 from node.api import Member, NotAccepted, Outcome
 from node.app.authoring.files.jobfile import DEADLINE_MS
 from node.app.jobs.waits import missing_approvals, stopping
+from node.base.messages import Message
 from node.cli.basics import Accept, CommandError, Json, MemberFolder, WithDerived, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt
@@ -16,7 +17,7 @@ from node.cli.jobs import continue_options
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real, SiteArguments
 from node.cli.jobs.group import JobId
 from node.cli.jobs.protections import print_averaging, print_protections, protections_line, suggest_job_data
-from node.cli.jobs.status import start_advice, with_advice
+from node.cli.jobs.status import can_start_early, start_advice, with_advice
 from node.cli.ordering import result_first
 from node.cli.verbose import is_verbose
 from node.edge.rpc import OperatorError
@@ -354,15 +355,19 @@ def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
                 raise CommandError(f"job {job[:16]} has already ended ({state}), so nothing was stopped") from error
             if error.outcome.code == "not-proposer":
                 raise CommandError(
-                    f"only the proposer, {details['proposer']}, can stop job {job[:16]}. Without it, the job ends once "
-                    f"too few participants remain. To leave, run: {suggest('job leave')} {job[:16]}"
+                    Message.of(
+                        "only the proposer, {proposer}, can stop job {job}. Without it, the job ends once too few "
+                        "participants remain. To leave, run: {lepton job leave} {job}",
+                        proposer=details["proposer"],
+                        job=job[:16],
+                    )
                 ) from error
             raise
         if outcome.final:
             details = await member.jobs.get(job)
             # An older server doesn't say so, but only a tree job still trains after its stop.
             details["is_stopping"] = details["state"] == "training"
-            pending = with_advice(details, stopping(details))
+            pending = with_advice(details, stopping(details), details["proposer"])
         return outcome
 
     def done(_: Outcome) -> str:
@@ -438,7 +443,10 @@ def _approval_summary(folder: MemberFolder, job: str) -> str:
     with suppress(OperatorError):
         approved = call_member(folder, lambda member: member.jobs.get(job))
         if missing := missing_approvals(approved):
-            next_step = start_advice(approved) or f"To follow the job, run: {watch}"
+            next_step = f"To follow the job, run: {watch}"
+            if can_start_early(approved):
+                status = call_member(folder, lambda member: member.status())
+                next_step = start_advice(approved, status["org"])
             return f"{summary} Waiting for: {', '.join(missing)}.\n{next_step}"
         if "evaluation" in approved:
             return f"{summary} To wait for the scores, run: {watch}"

@@ -7,7 +7,7 @@ import typer
 
 from node.api import Outcome
 from node.cli.basics import Accept, Json, MemberFolder, suggest, suggest_data
-from node.cli.common import call_member, publish
+from node.cli.common import call_member, publish, suggest_to
 from node.cli.jobs.protections import print_protections, suggest_job_data
 from node.edge.rpc import OperatorError
 
@@ -53,13 +53,15 @@ def evaluate(
 def _summary(folder: MemberFolder, outcome: Outcome) -> str:
     id_ = outcome.id[:16]
     data = suggest_data()
+    participants: list[str] = []
     # The proposal is already on the ledger, so a failed query must not fail the command.
     with suppress(OperatorError):
         job = call_member(folder, lambda member: member.jobs.get(outcome.id))
         print_protections(job["protections"])
         data = suggest_job_data(job)
+        participants = job["participants"]
     return (
         f"Proposed job {id_}. The evaluation starts once every participant has approved it.\n"
-        f"To approve it, a participant runs: {suggest('job approve')} {id_} {data}\n"
+        f"To approve it, a participant runs: {suggest_to(participants, 'job approve', folder)} {id_} {data}\n"
         f"To wait for the scores, run: {suggest('job watch')} {id_}"
     )

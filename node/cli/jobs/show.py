@@ -34,7 +34,7 @@ def show(context: typer.Context, job: JobId, json: Json = False) -> None:
     print_text("\n".join(summary_lines(details, status, is_remote=bool(context.obj.remote))))
     is_complete = is_verbose() or awaits_approval(details, status)
     if is_complete:
-        print_job(details, local_error(details, status) if details.get("failing") else "")
+        print_job(details, status["org"], local_error(details, status) if details.get("failing") else "")
     if "evaluation" in details:
         print_scores(details)
     elif is_complete:

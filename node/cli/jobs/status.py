@@ -6,12 +6,12 @@ from itertools import groupby
 from node.app.jobs import waits
 from node.app.jobs.waits import is_failing
 from node.app.text.member_lists import offline_members, some_of
-from node.base.messages import Message, as_note, is_detail
-from node.cli.basics import stopped_here, suggest
+from node.base.messages import ELSEWHERE, Message, as_note, is_detail
+from node.cli.basics import adapt, stopped_here, suggest
 from node.cli.verbose import is_verbose
 from node.edge.rpc.shapes import Job, JobSummary, Status
 
-UPGRADE_ADVICE = "The job waits for a vote on the protocol version. Run: lepton network upgrade"
+UPGRADE_ADVICE = Message.of("The job waits for a vote on the protocol version. Run: {lepton network upgrade}")
 WAITING_POLLS = 4
 """`job watch` reports a wait that it has seen this many times in a row. Every phase waits for a moment."""
 
@@ -35,11 +35,11 @@ class Notices:
             self._last_unused = max(self._last_unused, last)
         messages = [as_note(note) for note in dict.fromkeys(notes) if is_verbose() or not is_detail(note)]
         if reason := status["failing_jobs"].get(job["id"]):
-            messages.append(f"This member cannot train: {reason}")
+            messages.append("This member cannot train: " + reason)
         messages += false_sums(job)
         holdups = (waits.no_quorum(job), waits.stopping(job), waits.failing(job), waits.paused(job))
-        messages += [with_advice(job, sentence) for sentence in holdups if sentence]
-        if advice := start_advice(job):
+        messages += [with_advice(job, sentence, status["org"]) for sentence in holdups if sentence]
+        if advice := start_advice(job, status["org"]):
             messages.append(advice)
         wait = (job["training_round"], job["phase"], job["awaited"])
         self._polls = self._polls + 1 if wait == self._wait else 1
@@ -81,45 +81,59 @@ def local_error(job: JobSummary, status: Status) -> str:
     return ""
 
 
-def with_advice(job: JobSummary, wait: str) -> str:
+def with_advice(job: JobSummary, wait: str, org: str) -> str:
     """A sentence of `waits`, with the commands that help. Empty if the sentence is."""
     if not wait:
         return ""
-    return f"{wait} {_advice(job, Message(wait).code)}".rstrip()
+    return f"{adapt(wait)} {_advice(job, Message(wait).code, org)}".rstrip()
 
 
-def _advice(job: JobSummary, code: str) -> str:
+def _advice(job: JobSummary, code: str, org: str) -> str:
     id_ = job["id"][:16]
     match code:
         case "job-stopping" if job["offline"]:
-            return f"To give up the trees instead, {job['proposer']} can run: {suggest('job abandon')} {id_}"
+            return f"To give up the trees instead, {_proposer_can_run(job, 'job abandon', org)}"
         case "job-awaits-vote":
-            return "Run: lepton network upgrade"
+            return f"Run: {suggest('network upgrade')}"
         case "job-needs-program":
             return f"To review it, run: {suggest('program show')} {id_}"
         case "job-round-paused":
-            return f"To end the job instead, {job['proposer']} can run: {suggest('job stop')} {id_}"
+            return f"To end the job instead, {_proposer_can_run(job, 'job stop', org)}"
         case "job-failing":
-            advice = f"See yours with `{suggest('status')}` and `lepton job logs {id_}`."
+            advice = f"See yours with `{suggest('status')}` and `{suggest('job logs')} {id_}`."
             if is_failing(job):
-                advice += f" To end the job, {job['proposer']} can run: {suggest('job stop')} {id_}"
+                advice += f" To end the job, {_proposer_can_run(job, 'job stop', org)}"
             return advice
     return ""
 
 
-def start_advice(job: JobSummary) -> str:
-    """How to start a job that has enough approvals for an early start; empty for any other job."""
-    if job["state"] != "proposed" or job["start_with"] is None or len(job["approved"]) < job["start_with"]:
+def can_start_early(job: JobSummary) -> bool:
+    """Whether a proposed job has enough approvals for an early start."""
+    return job["state"] == "proposed" and job["start_with"] is not None and len(job["approved"]) >= job["start_with"]
+
+
+def start_advice(job: JobSummary, org: str) -> str:
+    """How to start a job early, for a reader at `org`; empty if that is not possible."""
+    if not can_start_early(job):
         return ""
-    return f"To start with those who approved, {job['proposer']} can run: {suggest('job start')} {job['id'][:16]}"
+    return f"To start with those who approved, {_proposer_can_run(job, 'job start', org)}"
+
+
+def _proposer_can_run(job: JobSummary, command: str, org: str) -> str:
+    """`org` is the reader's member."""
+    if job["proposer"] != org:
+        command += ELSEWHERE
+    return f"{job['proposer']} can run: {suggest(command)} {job['id'][:16]}"
 
 
 def false_sums(job: Job) -> list[str]:
     """One message for each reducer that was outvoted."""
     return [
-        f"{entry['org']} signed a false sum in training round {entry['training_round']}. It was outvoted and is "
-        "excluded from this job. Its machine is faulty or malicious: contact its operator, and consider: "
-        f"lepton network suspend {entry['org']}"
+        (
+            f"{entry['org']} signed a false sum in training round {entry['training_round']}. It was outvoted and is "
+            "excluded from this job. Its machine is faulty or malicious: contact its operator, and consider: "
+            f"{suggest('network suspend')} {entry['org']}"
+        )
         for entry in job["false_sums"]
     ]
 

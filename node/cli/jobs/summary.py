@@ -10,7 +10,7 @@ from node.app.jobs.waits import missing_approvals, waits
 from node.app.text.member_lists import some_of
 from node.app.text.units import counted
 from node.base.messages import as_note, has_code, is_detail, is_warning
-from node.cli.basics import suggest, suggested
+from node.cli.basics import adapt, suggest
 from node.cli.jobs import status as notices
 from node.cli.jobs.metrics import DIFFERENT_SCORERS, has_different_scorers
 from node.cli.jobs.pooled_scores import membership_change
@@ -43,7 +43,7 @@ def awaits_approval(job: Job, status: Status) -> bool:
 
 def _one_line(text: str) -> str:
     """Other members' text may contain line breaks."""
-    return " ".join(suggested.get()(text).split())
+    return " ".join(adapt(text).split())
 
 
 def _headline(job: Job) -> str:
@@ -61,7 +61,7 @@ def _headline(job: Job) -> str:
 
 
 def _members(job: Job, status: Status) -> str:
-    sentences = [notices.with_advice(job, wait) for wait in waits(job, status["org"])]
+    sentences = [notices.with_advice(job, wait, status["org"]) for wait in waits(job, status["org"])]
     if job["state"] == "proposed":
         return " ".join(sentences)
     if job["left_out"]:
@@ -84,7 +84,7 @@ def _next_steps(job: Job, status: Status, *, is_remote: bool) -> list[str]:
     if job["state"] in NEVER_STARTED:
         return [_repeating_advice(job, status["org"])]
     if job["state"] != "done":
-        return [notices.start_advice(job) or f"To follow it, run: {suggest('job watch')} {id_}"]
+        return [notices.start_advice(job, status["org"]) or f"To follow it, run: {suggest('job watch')} {id_}"]
     return [] if "evaluation" in job else usage_lines(job, is_remote=is_remote)
 
 

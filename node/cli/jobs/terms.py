@@ -25,9 +25,9 @@ from node.cli.jobs.status import false_sums, job_state, start_advice, unused_row
 from node.learning.spec.job import JobSpec
 
 
-def print_job(job: Job, error: str = "") -> None:
-    """Print everything about a job except its metrics. `error` is why this member cannot train in it."""
-    print_table(job["name"], ["", ""], [(name, value) for name, value in _terms(job, error) if value])
+def print_job(job: Job, org: str, error: str = "") -> None:
+    """Print everything about a job except its metrics. `error` is why this member, `org`, cannot train in it."""
+    print_table(job["name"], ["", ""], [(name, value) for name, value in _terms(job, org, error) if value])
     print_protections(job["protections"])
     print_waived_protections(job["recipe"])
     columns = ["member", "status", count_title(job), "weight", "data sets"]
@@ -38,7 +38,7 @@ def print_job(job: Job, error: str = "") -> None:
     print_table("recipe", ["", ""], _recipe(job["recipe"], job["id"]))
 
 
-def _terms(job: Job, error: str) -> list[tuple[str, object]]:
+def _terms(job: Job, org: str, error: str) -> list[tuple[str, object]]:
     reason = reason_of(job)
     return [
         ("id", job["id"]),
@@ -48,14 +48,14 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         ("proposed by", job["proposer"]),
         ("state", f"{job['state']}: {reason}" if reason else job_state(job)),
         ("stopped", "" if reason else why_stopped(job)),
-        ("early start", start_advice(job)),
+        ("early start", start_advice(job, org)),
         ("started without", ", ".join(org for org in job["left_out"] if org not in job["participants"])),
         _round(job),
         ("waiting for", some_of(job["awaited"], first=job.get("failing", ()))),
-        ("to continue", with_advice(job, waits.vote(job))),
-        ("failing", with_advice(job, waits.failing(job))),
+        ("to continue", with_advice(job, waits.vote(job), org)),
+        ("failing", with_advice(job, waits.failing(job), org)),
         ("error here", error),
-        ("paused", with_advice(job, waits.paused(job))),
+        ("paused", with_advice(job, waits.paused(job), org)),
         *(("false sum", message) for message in false_sums(job)),
         *((topic.lower(), text) for topic, text in describe_terms(job)),
         *series_rows(JobSpec.from_json(job["recipe"])),

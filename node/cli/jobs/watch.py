@@ -14,12 +14,12 @@ from node.app.text.member_lists import LISTED_MAX, offline_members, some_of
 from node.cli.basics import (
     CommandError,
     Json,
+    adapt,
     console,
     print_json,
     print_text,
     progress_lines,
     sanitize,
-    suggested,
 )
 from node.cli.common import call_member
 from node.cli.jobs.boosting import RoundLines, activity, progress_cells
@@ -83,7 +83,7 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
             # Print these at once, so that a user with a bad column can leave before the first round.
             for message in notices.new(current, status):
                 # `typer.echo` bypasses `Live`, whose next refresh would overwrite the line.
-                print(sanitize(suggested.get()(message), keep_newlines=False), file=sys.stderr)
+                print(sanitize(adapt(message), keep_newlines=False), file=sys.stderr)
             if "evaluation" in current:
                 lines, line = [], _state(current)
             elif boosting := current.get("boosting"):

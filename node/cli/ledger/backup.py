@@ -13,7 +13,7 @@ from node.app.admin import chain as stored_chain
 from node.app.folder.settings import Folder
 from node.app.text.terminal import text_column
 from node.app.text.units import counted
-from node.cli.basics import INTEGER_MAX, CommandError, Json, console, print_json, print_text
+from node.cli.basics import INTEGER_MAX, CommandError, Json, console, print_json, print_text, suggest
 from node.cli.common import call_member
 from node.edge.storage import SqliteReader, StoreError, read_genesis
 from node.ledger.stored import Verified
@@ -60,7 +60,7 @@ def import_(context: typer.Context, file: File, json: Json = False) -> None:
         )
     _print_verified(json, verified, f"Imported {file}")
     if not json:
-        print_text(f"Start the daemon: lepton --dir {context.obj.dir} run")
+        print_text(f"Start the daemon: {suggest('run')}")
 
 
 def verify_backup(

@@ -5,7 +5,8 @@ from typing import Annotated
 
 import typer
 
-from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_text
+from node.base.messages import Message
+from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_text, suggest
 from node.cli.common import call_member
 
 
@@ -66,7 +67,9 @@ def recover(
         return
     if not yes:
         raise CommandError(
-            "recovery can make this member sign conflicting votes: read `lepton recover --help`, then add --yes"
+            Message.of(
+                "recovery can make this member sign conflicting votes: read `{lepton recover} --help`, then add --yes"
+            )
         )
     recovery = call_member(context.obj, lambda member: member.recover())
     if json:
@@ -111,6 +114,6 @@ def halt_at(
     elif halt["halt_at"] is None:
         print_text(f"No halt is set. The current height is {halt['height']}.")
     elif halt["halted"]:
-        print_text(f"Halted at height {halt['halt_at']}. To resume, run: lepton halt-at --off")
+        print_text(f"Halted at height {halt['halt_at']}. To resume, run: {suggest('halt-at')} --off")
     else:
         print_text(f"This member will halt at height {halt['halt_at']}. The current height is {halt['height']}.")

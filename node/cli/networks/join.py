@@ -20,7 +20,7 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.text.units import counted
 from node.base.codec import encode
 from node.base.types import Card
-from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
+from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize, suggest
 from node.cli.common import call_member
 from node.cli.networks.newcomer import (
     Address,
@@ -56,12 +56,12 @@ def invite(
         print_json(asdict(invited))
         return
     typer.echo(invited.line)
-    print_note("To join, run: lepton network join INVITE")
+    print_note(f"To join, run: {suggest('network join elsewhere')} INVITE")
     print_note(f"The applicant must be able to reach {' or '.join(invited.addresses)}.")
     if read_settings(context.obj.dir).network.proxy is not None:
         print_note("This member uses a proxy. If it accepts no connections, ask another member for an invite.")
     if not invited.is_open:
-        print_note(f"Nothing is listening there yet. Start the daemon: lepton --dir {context.obj.dir} run")
+        print_note(f"Nothing is listening there yet. Start the daemon: {suggest('run')}")
 
 
 def join(
@@ -134,7 +134,7 @@ def _print_joined(joined: Joined, to_start: Path | None) -> None:
         print_text(f"Give the members your verification code, for example by phone: {joined.own_code}")
         next_step = "Start the daemon, which joins once they admit you"
     if to_start is not None:
-        print_text(f"{next_step}: lepton --dir {to_start} run")
+        print_text(f"{next_step}: {suggest('run')}")
 
 
 def discover(
@@ -163,7 +163,7 @@ def discover(
     for entry in nearby:
         if entry.invite:
             network = sanitize(entry.network, keep_newlines=False)
-            print_text(f"To join {network}, run: lepton network join {shlex.quote(entry.invite)}")
+            print_text(f"To join {network}, run: {suggest('network join')} {shlex.quote(entry.invite)}")
 
 
 def applicants(context: typer.Context, json: Json = False) -> None:
@@ -207,7 +207,7 @@ def applicants(context: typer.Context, json: Json = False) -> None:
         for applicant in waiting
     ]
     print_text(f"Waiting for admission: {counted(len(rows), 'applicant')}.")
-    print_text("Ask each applicant for its code, then run: lepton network admit NAME --code CODE")
+    print_text(f"Ask each applicant for its code, then run: {suggest('network admit')} NAME --code CODE")
     print_table("", ["organisation", "code", "received (UTC)", "card"], rows)
 
 

@@ -18,7 +18,17 @@ from node.app.text.motions import motion_key, motion_text
 from node.app.text.presence import why_shut_out
 from node.app.text.units import counted
 from node.base.messages import Message
-from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_note, print_table, print_text
+from node.cli.basics import (
+    INTEGER_MAX,
+    CommandError,
+    Json,
+    Yes,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    suggest,
+)
 from node.cli.common import call_member, outcome_json, print_receipt, publish, report, require_confirmation
 from node.cli.networks.join import send_card
 from node.cli.verbose import is_verbose
@@ -75,9 +85,9 @@ def apply(
     print_table(f"Card of {fields['org']}", ["field", "value"], list(fields.items()))
     print_text("Next steps:")
     print_text(f"1. Send {file} to a member, and confirm your organisation key over another channel.")
-    print_text(f"2. That member opens a vote: lepton network admit {file.name}")
-    print_text(f"3. Get the network's genesis file and install it: lepton --dir {root} network install GENESIS")
-    print_text(f"4. Start the daemon, which joins once you are admitted: lepton --dir {root} run")
+    print_text(f"2. That member opens a vote: {suggest('network admit elsewhere')} {file.name}")
+    print_text(f"3. Get the network's genesis file and install it: {suggest('network install')} GENESIS")
+    print_text(f"4. Start the daemon, which joins once you are admitted: {suggest('run')}")
 
 
 def admit(
@@ -329,7 +339,9 @@ def motions(context: typer.Context, json: Json = False) -> None:
     if json:
         print_json(membership["motions"])
     elif membership["motions"]:
-        print_text(f"{counted(len(membership['motions']), 'open motion')}. To vote, run: lepton network support MOTION")
+        print_text(
+            f"{counted(len(membership['motions']), 'open motion')}. To vote, run: {suggest('network support')} MOTION"
+        )
         _print_motions(membership)
     else:
         print_text("No open motions.")
@@ -424,7 +436,7 @@ def _vote_together(
     if admitted := [org for org in after["orgs"] if org not in before["orgs"]]:
         print_text(f"Admitted {', '.join(admitted)}. A new member starts voting once it has downloaded the ledger.")
         # The code is not printed, because it changes when they start voting.
-        print_text("Then compare the roster code, which the daemon logs. To see it, run: lepton network members")
+        print_text(f"Then compare the roster code, which the daemon logs. To see it, run: {suggest('network members')}")
 
 
 def _print_votes(votes: list[Vote]) -> None:
@@ -439,7 +451,7 @@ def _print_votes(votes: list[Vote]) -> None:
         print_text(f"Voted for motion {motion['id'][:12]}: {_describe_motion(motion)}. {tally}")
     if pending:
         ids = " ".join(motion["id"][:12] for motion in pending)
-        print_text(f"Other members vote with: lepton network support {ids}")
+        print_text(f"Other members vote with: {suggest('network support elsewhere')} {ids}")
     for vote in votes:
         print_receipt(vote.outcome)
 
@@ -447,10 +459,11 @@ def _print_votes(votes: list[Vote]) -> None:
 def _print_roster(roster: Roster) -> None:
     print_text(f"Roster: {', '.join(roster['orgs'])}")
     print_text(f"Roster code: {roster['code']}")
-    print_text("Compare both with the other members, for example by phone. They see them with: lepton network members")
+    members = suggest("network members elsewhere")
+    print_text(f"Compare both with the other members, for example by phone. They see them with: {members}")
     print_text(
         f"A code without {ROSTER_FORMAT} is from Lepton 0.8.0, and always differs. With that member, compare a recent "
-        "block's digest instead: lepton chain block HEIGHT"
+        f"block's digest instead: {suggest('chain block')} HEIGHT"
     )
 
 
@@ -464,7 +477,8 @@ def _tally(motion: Motion) -> str:
     command = "upgrade" if motion["about"].get("protocol") == protocol.LATEST else f"support {short_id}"
     return (
         f"Voted for motion {short_id}: {_describe_motion(motion)}.\n"
-        f"It has {motion['counted']} of {motion['needed']} votes. Other members vote with: lepton network {command}"
+        f"It has {motion['counted']} of {motion['needed']} votes. "
+        f"Other members vote with: {suggest('network elsewhere')} {command}"
     )
 
 

@@ -13,8 +13,19 @@ from node.app.folder.settings import Folder
 from node.app.text.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
 from node.app.text.units import counted
 from node.app.text.versions import installed_cel_version
+from node.base.messages import Message
 from node.base.types import Parameters, chain_id, predecessor_of
-from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_note, print_table, print_text, sanitize
+from node.cli.basics import (
+    INTEGER_MAX,
+    CommandError,
+    Json,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    sanitize,
+    suggest,
+)
 from node.cli.common import call_member, prompt_passphrase
 from node.cli.networks import join, membership, refound
 from node.cli.networks.newcomer import (
@@ -75,7 +86,11 @@ def found(
     newcomer = Newcomer(context.obj.dir, org, join_listen, passphrase_file)
     if cards:
         if run or any((org, address, listen, join_listen, passphrase_file)):
-            raise CommandError("for a joint founding, each founder first creates its member and card with lepton init")
+            raise CommandError(
+                Message.of(
+                    "for a joint founding, each founder first creates its member and card with {lepton init elsewhere}"
+                )
+            )
         _found_jointly(context, name, cards, out, parameters)
         return
     if out is not None:
@@ -83,8 +98,11 @@ def found(
     if Folder(newcomer.root).genesis.exists():
         # Before any option changes the member.
         raise CommandError(
-            f"{newcomer.root} already belongs to a network; use another folder for another network. To start its "
-            f"daemon, run: lepton --dir {newcomer.root} run"
+            Message.of(
+                "{root} already belongs to a network; use another folder for another network. To start its daemon, "
+                "run: {lepton run}",
+                root=newcomer.root,
+            )
         )
     newcomer.ask_for_name()
     if not (newcomer.exists or address or listen):
@@ -95,10 +113,10 @@ def found(
     )
     print_text(f"Founded network {name}, chain {chain.hex()}.")
     if run:
-        print_text(f"To invite others, run in another terminal: lepton --dir {newcomer.root} network invite")
+        print_text(f"To invite others, run in another terminal: {suggest('network invite')}")
     else:
-        print_text(f"Start the daemon: lepton --dir {newcomer.root} run")
-        print_text(f"Then invite others: lepton --dir {newcomer.root} network invite")
+        print_text(f"Start the daemon: {suggest('run')}")
+        print_text(f"Then invite others: {suggest('network invite')}")
     _warn_if_fragile(1)
     if run:
         newcomer.run_daemon()
@@ -159,7 +177,7 @@ def install(
             "This folder has no vote log. To avoid conflicting votes, the daemon will not vote until the chain has "
             "passed every height at which these keys may have voted.",
         )
-    print_text(f"Start the daemon: lepton --dir {context.obj.dir} run")
+    print_text(f"Start the daemon: {suggest('run')}")
 
 
 def show(genesis: GenesisFile, json: Json = False) -> None:
@@ -200,10 +218,12 @@ def _warn_if_fragile(members: int) -> None:
 def _print_signatures(draft: GenesisDraft, path: Path) -> None:
     if draft.missing:
         print_text(f"Signed {path}. Waiting for: {', '.join(draft.missing)}.")
-        print_text(f"Pass the file on. The next founder runs: lepton network sign {path}")
+        print_text(
+            Message.of("Pass the file on. The next founder runs: {lepton network sign elsewhere} {path}", path=path)
+        )
     else:
         print_text(f"Signed {path}. All founders have signed.")
-        print_text(f"Each founder now runs: lepton network install {path}")
+        print_text(Message.of("Each founder now runs: {lepton network install elsewhere} {path}", path=path))
 
 
 _PANELS: dict[str, tuple[Callable[..., None], ...]] = {

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from node.app.folder.settings import Folder
-from node.cli.basics import CommandError, Json, print_json, print_text, sanitize
+from node.base.messages import Message
+from node.cli.basics import CommandError, Json, print_json, print_text, sanitize, suggest
 from node.cli.common import call_member
 
 if TYPE_CHECKING:
@@ -56,11 +57,13 @@ def refound(
         if json:
             print_json({"state": "cancelled"})
         else:
-            print_text(f"Cancelled. Start the daemon on the old chain: {_lepton(context)} run")
+            print_text(f"Cancelled. Start the daemon on the old chain: {suggest('run')}")
             print_text("If you passed the file on, tell the other founders: one that has signed it cannot go back.")
         return
     if file is None:
-        raise CommandError("name the file to start or continue, such as: lepton network refound FILE --with ORG")
+        raise CommandError(
+            Message.of("name the file to start or continue, such as: {lepton network refound} FILE --with ORG")
+        )
     result = call_member(
         context.obj,
         lambda member: member.network.refound(
@@ -72,10 +75,10 @@ def refound(
     if json:
         print_json(dataclasses.asdict(result))
     else:
-        _print_result(result, shlex.quote(str(file)), _lepton(context))
+        _print_result(result, shlex.quote(str(file)))
 
 
-def _print_result(result: "Refounding", file: str, lepton: str) -> None:
+def _print_result(result: "Refounding", file: str) -> None:
     if result.not_carried:
         print_text(f"Does not carry over from block {result.height}:")
         for line in result.not_carried:
@@ -83,7 +86,9 @@ def _print_result(result: "Refounding", file: str, lepton: str) -> None:
     if result.state != "installed":
         done = "Retired the old chain" if result.chain is None else f"Signed the successor, chain {result.chain}"
         print_text(f"{done}. Waiting for: {', '.join(result.waiting_for)}.")
-        print_text(f"Pass the file on. The next founder runs: lepton network refound {file}")
+        print_text(
+            Message.of("Pass the file on. The next founder runs: {lepton network refound elsewhere} {file}", file=file)
+        )
         print_text("Run the same command when the file comes back.")
         return
     print_text(f"Installed the successor, chain {result.chain}. Its founders are {', '.join(result.founders)}.")
@@ -94,13 +99,13 @@ def _print_result(result: "Refounding", file: str, lepton: str) -> None:
             f"This folder had no ledger. The genesis file for old model cards and results is in {result.archive}."
         )
     if not result.is_founder:
-        print_text(f"To apply for admission under your name, get an invite and run: {lepton} network join INVITE")
+        print_text(f"To apply for admission under your name, get an invite and run: {suggest('network join')} INVITE")
     elif len(result.founders) > 1:
-        print_text(f"Every founder that has not installed it yet runs: lepton network refound {file}")
-    print_text(f"Make a new backup, and start the daemon: {lepton} run")
+        print_text(
+            Message.of(
+                "Every founder that has not installed it yet runs: {lepton network refound elsewhere} {file}", file=file
+            )
+        )
+    print_text(f"Make a new backup, and start the daemon: {suggest('run')}")
     if result.is_founder:
-        print_text(f"If this folder was restored from a backup, it may not vote until you run: {lepton} recover")
-
-
-def _lepton(context: typer.Context) -> str:
-    return f"lepton --dir {shlex.quote(str(context.obj.dir))}"
+        print_text(f"If this folder was restored from a backup, it may not vote until you run: {suggest('recover')}")

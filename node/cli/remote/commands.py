@@ -1,18 +1,10 @@
-"""Refuses the commands that `--remote` or the small client lacks, and adapts those in messages. Imports no client."""
+"""Refuses the commands that `--remote` or the small client lacks. Imports no client."""
 
-import shlex
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, Final
+from typing import Any
 
 from node.app.operations.table import remote_commands
 from node.base.extras import require_complete
-from node.base.messages import Message, render
-
-SUGGESTED_COMMANDS: Final = (
-    Message.command("status"),
-    *(Message.command(f"{group} {name}") for group, names in remote_commands().items() for name in names),
-)
-"""The commands that need the address when a message suggests them."""
 
 
 def needs_server(words: Sequence[str], subcommands: Collection[str], help_options: Collection[str]) -> str:
@@ -44,30 +36,6 @@ def require_in_client(words: Sequence[str], load: Callable[[str], Any]) -> None:
     if rest and rest[0] in lacking:
         listed = ", ".join(available[name])
         require_complete(f"`lepton {name} {rest[0]}`", f"Its `{name}` commands are: {listed}.")
-
-
-def for_remote_user(message: str, option: str) -> str:
-    """Show the commands that a `Message` suggests as a remote user types them. `option` is their address, if any."""
-
-    def show(part: Message) -> str | None:
-        if part.kind == "option" and part.name == "data":
-            return "--dataset NAME"  # The user's files are not on the server.
-        if part.kind == "command" and option and _works_remotely(part.name):
-            return f"lepton --remote {shlex.quote(option)} {part.name}"
-        return None
-
-    return render(message, show)
-
-
-def address_note(shown: str, option: str) -> str:
-    """How to run a command in plain text, such as a receipt or a report; empty if `shown` has none.
-
-    Such a text may quote users, so it is never rewritten.
-    """
-    unwrapped = " ".join(shown.split())
-    if option and any(command in unwrapped for command in SUGGESTED_COMMANDS):
-        return f"To run a command that is suggested above, start it with: lepton --remote {shlex.quote(option)}"
-    return ""
 
 
 def _works_remotely(command: str) -> bool:

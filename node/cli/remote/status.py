@@ -4,7 +4,7 @@ from typing import Any
 
 from node.api import Member
 from node.api.remote import RemoteMember
-from node.cli.basics import MemberFolder, print_json
+from node.cli.basics import MemberFolder, print_json, suggest
 from node.cli.common import call_member
 from node.cli.findings import finding_rows
 from node.cli.inbox import inbox_rows
@@ -41,7 +41,7 @@ def show_status(member: MemberFolder, *, as_json: bool) -> None:
             ("peers", ", ".join(peer["org"] for peer in status["peers"] if peer["connected"])),
         ]
     others = [(label, text) for label, text in rows if text]
-    advice = "This member's operator can find the cause with: lepton doctor"
+    advice = f"This member's operator can find the cause with: {suggest('doctor')}"
     print_status(status, problems=problems, waiting=waiting, others=others, advice=advice)
 
 

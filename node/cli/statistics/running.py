@@ -9,6 +9,7 @@ import typer
 from node.api import Member, QueryBlocked, QueryFailed
 from node.app.folder.settings_file import fallback_encoding
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.base.read_hints import with_fallback
 from node.cli.basics import CommandError, console, print_json, print_note, print_text, sanitize, suggest
 from node.cli.common import call_member
@@ -86,7 +87,9 @@ def _queries(member: Member, folder: Path, source: Source) -> "Queries":
     if source.split_by:
         raise CommandError("--split-by divides a table, so it needs --data")
     if source.derive:
-        raise CommandError(f"--derive applies only to --data; in a study, use `{suggest('study amend')} --derive`")
+        raise CommandError(
+            Message.of("--derive applies only to --data; in a study, use `{lepton study amend} --derive`")
+        )
     if source.missing or source.real or source.read_as:
         raise CommandError("--missing, --real and --read-as apply only to --data; a study declares its missing codes")
     if source.accept:

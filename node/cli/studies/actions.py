@@ -1,6 +1,7 @@
 """The `lepton study` commands that work on one study: draft, propose, approve, amend and end it."""
 
 import shlex
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -12,6 +13,7 @@ from node.cli.basics import (
     Accept,
     CommandError,
     Json,
+    MemberFolder,
     WithDerived,
     Yes,
     print_note,
@@ -20,10 +22,11 @@ from node.cli.basics import (
     suggest_data,
     write_out,
 )
-from node.cli.common import Comment, call_member, publish, report
+from node.cli.common import Comment, call_member, publish, report, suggest_to
 from node.cli.consent.review import Details, ReviewPrompt
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs, Real
 from node.cli.ordering import result_first
+from node.edge.rpc import OperatorError
 
 StudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it.")]
 OptionalStudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it. Default: your only study.")]
@@ -144,9 +147,10 @@ def propose(
     outcome, study = call_member(context.obj, submit, yes=yes, json=json)
     level = (study["plan"] or {}).get("disclosure", "")
     options = {"exact": f"{suggest_data()} --accept-exact", "private": "--dataset NAME"}.get(level, suggest_data())
+    command = suggest_to(study["owners"], "study approve", context.obj)
     done = (
         f"Proposed study {outcome.id[:8]}. Each data owner ({', '.join(study['owners'])}) must now "
-        f"run:\n{suggest('study approve')} {outcome.id[:8]} {options}"
+        f"run:\n{command} {outcome.id[:8]} {options}"
     )
     report(outcome, as_json=json, done=done, gives_id=True)
 
@@ -262,7 +266,9 @@ def approve(
     outcome, approved = call_member(context.obj, submit, json=json, confirm=prompt)
     awaited = ", ".join(approved["awaited"])
     spend = " --spend 1%" if approved.get("privacy") else ""
-    next_step = f"Waiting for: {awaited}." if awaited else f"Its analysts can now run: {suggest('stats count')}{spend}"
+    next_step = f"Waiting for: {awaited}."
+    if not awaited:
+        next_step = f"Its analysts can now run: {suggest_to(approved['analysts'], 'stats count', context.obj)}{spend}"
     shown = outcome if json else prompt.without_shown(outcome)
     report(shown, as_json=json, done=f"Approved study {approved['id'][:8]}. {next_step}")
 
@@ -344,7 +350,7 @@ def amend(
         json=json,
         done=lambda outcome: (
             f"Proposed amendment {outcome.id[:8]}. Each data owner must now run this, with --data FILE if it has "
-            f"not approved an earlier version:\n{suggest('study approve')} {outcome.id[:8]}"
+            f"not approved an earlier version:\n{_approve_command(context.obj, outcome.id)}"
             + (" --accept-exact" if disclosure == "exact" else "")
         ),
     )
@@ -397,3 +403,11 @@ def require_writable(out: Path, force: bool) -> None:
     """Refuse to replace a file without `--force`."""
     if out.is_file() and not force:
         raise CommandError(f"{out} exists; choose another name with --out, or replace it with --force")
+
+
+def _approve_command(folder: MemberFolder, study: str) -> str:
+    owners: list[str] = []
+    # The amendment is already on the ledger, so a failed query must not fail the command.
+    with suppress(OperatorError):
+        owners = call_member(folder, lambda member: member.studies.get(study))["owners"]
+    return f"{suggest_to(owners, 'study approve', folder)} {study[:8]}"

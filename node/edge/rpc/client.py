@@ -374,8 +374,11 @@ def _to_operator_error(folder: Path, error: grpc.RpcError) -> OperatorError:
         if socket.exists() and not os.access(socket, os.W_OK):
             return DaemonUnreachable(whose(folder))
         return DaemonUnreachable(
-            f"the daemon of {folder} is not responding: wait a moment if it was just started, or start it "
-            f"with: lepton --dir {folder} run"
+            Message.of(
+                "the daemon of {folder} is not responding: wait a moment if it was just started, or start it with: "
+                "{lepton run}",
+                folder=folder,
+            )
         )
     if code is grpc.StatusCode.DEADLINE_EXCEEDED:
         return DaemonUnreachable(f"the daemon of {folder} did not respond in time; see its log")

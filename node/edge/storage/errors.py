@@ -24,6 +24,7 @@ import sqlite3
 from pathlib import Path
 
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 
 _FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """Errors for a full disk, a quota, and the limit on the size of this process's files."""
@@ -95,11 +96,11 @@ def database_error(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> Sto
     """Translate an SQLite error: a full disk, another disk failure, or an invalid database."""
     code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
     if code in _INVALID_DATABASE:
-        advice = "stop the member and run `lepton chain repair`, or restore it from a backup"
-        return StoreForeign(f"{path} is damaged or not a Lepton database ({error}): {advice}")
+        advice = Message.of("stop the member and run `{lepton chain repair}`, or restore it from a backup")
+        return StoreForeign(f"{path} is damaged or not a Lepton database ({error}): " + advice)
     advice = _FREE_SPACE if code == sqlite3.SQLITE_FULL else _CHECK_DISK
     number = {sqlite3.SQLITE_FULL: errno.ENOSPC, sqlite3.SQLITE_IOERR: errno.EIO}.get(code)
-    return _with_errno(StoreError(f"cannot write {path} ({error}): {advice}"), number)
+    return _with_errno(StoreError(f"cannot write {path} ({error}): " + advice), number)
 
 
 def _with_errno(error: StoreError, number: int | None) -> StoreError:

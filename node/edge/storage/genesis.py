@@ -13,6 +13,7 @@ from typing import Any
 
 from node.base.codec import encode
 from node.base.crypto import verify
+from node.base.messages import Message
 from node.base.ports import Signer
 from node.base.types import (
     PROTOCOL_VERSION,
@@ -93,7 +94,9 @@ def sign_genesis(path: Path, org: OrgId, organisation: Signer) -> GenesisDraft:
     """Add the organisation's signature to the file. Raises the same errors as `read_genesis_draft`."""
     draft = read_genesis_draft(path)
     if predecessor_of(draft.body) is not None:
-        raise NotGenuine(f"{path} continues another network, so only lepton network refound may sign it")
+        raise NotGenuine(
+            Message.of("{path} continues another network, so only {lepton network refound} may sign it", path=path)
+        )
     keys = {card.body.org: card.body.organisation_key for card in draft.body.cards}
     if keys.get(org) != organisation.public_key:
         raise NotGenuine(f"{path} does not list {org} with this organisation key: send your card to its author")

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Self, final
 
 from node.base.extras import optional_imports
+from node.base.messages import Message
 from node.edge.storage.errors import FileDamaged, FileExposed, NoPassphrase, WrongPassphrase
 from node.edge.storage.files import PRIVATE_MODE, make_private_folder, read_bounded, write_atomically, write_once
 from node.edge.storage.formats import check_format
@@ -242,8 +243,12 @@ def read_passphrase(file: Path | None, prompt: Callable[[], str] | None) -> str:
             # If root owns the file, this user reads it through the group, which must keep read access.
             mode = "600" if source.stat().st_uid == os.geteuid() else "o="
             raise FileExposed(
-                f"other users of this machine can read the passphrase in {source}: run chmod {mode} {source}, and "
-                "if it may have leaked, change it with: lepton keys passphrase"
+                Message.of(
+                    "other users of this machine can read the passphrase in {source}: run chmod {mode} {source}, and "
+                    "if it may have leaked, change it with: {lepton keys passphrase}",
+                    source=source,
+                    mode=mode,
+                )
             )
         return _require_nonempty(_decoded(read_bounded(source, _PASSPHRASE_BYTES_MAX), source), str(source))
     if prompt is None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from node.base.codec import DecodeError, decode
+from node.base.messages import Message
 from node.base.ports import TransactionRecord
 from node.base.top_levels import TopLevels
 from node.base.types import Block, Certificate, CertifiedBlock, CertifiedHeader, Digest, Header, Height, Receipt
@@ -65,10 +66,15 @@ class SqliteReader:
             check_format(path, meta.get("schema"), SCHEMA)
             if meta.get("schema") != SCHEMA:
                 raise StoreForeign(
-                    f"{path} has schema version {meta.get('schema')}, but this release reads {SCHEMA}: "
-                    "run the release that wrote it, or run `lepton chain repair` to fetch the chain again from "
-                    "peers; if all members upgrade at once, first run `lepton chain export` with the old "
-                    "release, then `lepton chain import` with this one"
+                    Message.of(
+                        "{path} has schema version {stored}, but this release reads {schema}: run the release that "
+                        "wrote it, or run `{lepton chain repair}` to fetch the chain again from peers; if all members "
+                        "upgrade at once, first run `{lepton chain export}` with the old release, then "
+                        "`{lepton chain import}` with this one",
+                        path=path,
+                        stored=meta.get("schema"),
+                        schema=SCHEMA,
+                    )
                 )
             self._chain_id = self._blob(meta.get("chain"))
             # Success: keep the connection open.
@@ -339,12 +345,23 @@ class SqliteReader:
             return decode(kind, self._blob(stored))
         except DecodeError as error:
             raise StoreDamaged(
-                f"the {kind.__name__.lower()} at height {height} in {self._path} is damaged: "
-                "stop the member and run `lepton chain repair`"
+                Message.of(
+                    "the {name} at height {height} in {path} is damaged: stop the member and run "
+                    "`{lepton chain repair}`",
+                    name=kind.__name__.lower(),
+                    height=height,
+                    path=self._path,
+                )
             ) from error
 
     def _damaged(self, error: Exception | str) -> StoreDamaged:
-        return StoreDamaged(f"cannot read {self._path} ({error}): stop the member and run `lepton chain repair`")
+        return StoreDamaged(
+            Message.of(
+                "cannot read {path} ({error}): stop the member and run `{lepton chain repair}`",
+                path=self._path,
+                error=error,
+            )
+        )
 
 
 def _after(prefix: bytes) -> bytes | None:

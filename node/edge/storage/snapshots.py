@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.base.codec import encode
+from node.base.messages import Message
 from node.base.types import Height
 from node.edge.storage.errors import StoreDamaged, StoreError
 from node.edge.storage.files import OS_FILES, PRIVATE_MODE, Files, make_private_folder, replace_atomically
@@ -210,8 +211,11 @@ def _make(folder: Path, reader: SqliteReader, height: Height, cancelled: Callabl
         os.close(descriptor)
     if upper_nodes(parts)[0] != certified.block.header.state_root:
         raise StoreDamaged(
-            f"the state in the database does not match the state root of block {height}: "
-            "run `lepton chain verify`, then `lepton chain repair`"
+            Message.of(
+                "the state in the database does not match the state root of block {height}: run "
+                "`{lepton chain verify}`, then `{lepton chain repair}`",
+                height=height,
+            )
         )
     path = build_path(system.set_history(reader), reader.certified_header, height)
     head = SnapshotHead(path, certified, receipts, tuple(parts))

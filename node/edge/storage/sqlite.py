@@ -27,6 +27,7 @@ from types import TracebackType
 from typing import Self
 
 from node.base.codec import encode
+from node.base.messages import Message
 from node.base.ports import NewBase, Writes
 from node.base.shielding import shielded
 from node.base.top_levels import TopLevels
@@ -251,7 +252,9 @@ def _check_top_levels(reader: SqliteReader, founding: Writes) -> None:
     last = reader.block(reader.height())
     expected = founding.top_levels[-1][1] if last is None else last.block.header.state_root
     if state_root(reader) != expected:
-        raise StoreDamaged("the state tree does not match the last block's state root: run `lepton chain repair`")
+        raise StoreDamaged(
+            Message.of("the state tree does not match the last block's state root: run `{lepton chain repair}`")
+        )
 
 
 def _block_statements(certified: CertifiedBlock, receipts: Sequence[Receipt]) -> list[Statement]:

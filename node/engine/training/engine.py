@@ -224,7 +224,7 @@ class TrainingEngine(Capability):
         notes = [
             *self._starts.notes(),
             *self._secure.notes(),
-            *(() if current is None else pause_notes(current)),
+            *(() if current is None else pause_notes(current, self._org)),
             *(() if current is None else offline_notes(current, {self._org, *self._transport.connected()})),
             *([STILL_LOADING] if self._is_absent_loading() else []),
         ]

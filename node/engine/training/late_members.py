@@ -54,8 +54,9 @@ def always_last_notes(training: View, job: JobView, records: Sequence[TrainingRo
     if len(streak) < LATE_ROUNDS_MIN:
         return []
     template = (
-        "{org} has finished last in every round since round {round}, and each took over {seconds} s. If the time limit "
-        "cuts its training short, the model learns less from its data. `{lepton job logs}` there has its steps."
+        "{org} has finished last in every round since round {round}, and each took over {seconds} s. If the time "
+        "limit cuts its training short, the model learns less from its data. `{lepton job logs elsewhere}` there has "
+        "its steps."
     )
     return [Message.note(LATE_CODE, template, org=org, round=min(streak), seconds=f"{limit.seconds:g}")]
 

@@ -41,7 +41,7 @@ def why_missed(job: JobView, record: TrainingRound, org: OrgId, error: str | Non
         return Message.of("{cause}, or showed no progress for {setting}", cause=cause, setting=setting)
     if error is None:
         return Message.of(
-            "it showed no progress for {setting}, or could not train. `lepton job logs` there says which",
+            "it showed no progress for {setting}, or could not train. `{lepton job logs elsewhere}` there says which",
             setting=setting,
         )
     return (

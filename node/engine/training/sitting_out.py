@@ -211,18 +211,20 @@ def why_sitting_out(org: OrgId, view: LedgerView, own: OwnInput | None) -> str:
     )
 
 
-def pause_notes(job: JobView) -> tuple[str, ...]:
+def pause_notes(job: JobView, org: OrgId) -> tuple[str, ...]:
     """Explain a round that is paused for members that have committed, from the ledger alone."""
     commitments = () if job.current is None else job.current.commitments
     names = ", ".join(sorted(commitment.org for commitment in commitments if commitment.org in job.waiting_for))
     if not names:
         return ()
+    stop = Message.command("job stop" if job.proposer == org else "job stop elsewhere")
     return (
         Message.of(
             "Round {training_round} is paused: {names} committed but did not deliver. A member that is offline "
             "delivers when it returns. One that has lost its update, or whose egress policy forbids it, cannot make "
-            "another for this round; `{lepton status}` at that member says what to do. To end the job, {proposer} "
-            "can run: {lepton job stop} {job}",
+            "another for this round; `{lepton status elsewhere}` at that member says what to do. To end the job, "
+            "{proposer} can run: {stop} {job}",
+            stop=stop,
             training_round=job.training_round,
             names=names,
             proposer=job.proposer,
@@ -244,7 +246,7 @@ def leave_notes(job: JobView) -> tuple[str, ...]:
         }
     return tuple(
         Message.of(
-            "{org} left because {cause}. For details, see `{lepton status}` or the daemon's log there.",
+            "{org} left because {cause}. For details, see `{lepton status elsewhere}` or the daemon's log there.",
             org=left.org,
             cause=causes[left.why],
         )

@@ -56,7 +56,7 @@ def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
             parts.append(
                 Message.of(
                     "if these are other names for the job's categories, such as {category!r}, map them with "
-                    "lepton data convert",
+                    "{lepton data convert}",
                     category=column.categories[0],
                 )
             )

@@ -107,8 +107,8 @@ def _advice_on_recoding(label: str, classes: Sequence[str], others: Mapping[str,
     if not others or not (None not in truths or is_signed or is_coded):
         return ""
     return Message.of(
-        ". Your column probably has other names for these classes. Recode it with lepton data "
-        "convert, or in the query of a snapshot"
+        ". Your column probably has other names for these classes. Recode it with {lepton data convert}, or in the "
+        "query of a snapshot"
     )
 
 
@@ -119,7 +119,7 @@ def _advice_on_additions(label: str, classes: Sequence[str], unlisted: Mapping[s
             ". Correct or remove such rows, or ask the proposer to add their labels to the label's `categories`"
         )
     if not typed("boolean", pa.array([*classes, *common], pa.string()))[0].null_count:
-        return Message.of(". Recode it with lepton data convert, or in the query of a snapshot")
+        return Message.of(". Recode it with {lepton data convert}, or in the query of a snapshot")
     name, added, listed = (json.dumps(value, ensure_ascii=False) for value in (label, common, [*classes, *common]))
     line = f': label = {{ kind = "categorical", name = {name}, categories = {listed} }}'
     rare = Message.of(
@@ -127,7 +127,7 @@ def _advice_on_additions(label: str, classes: Sequence[str], unlisted: Mapping[s
     )
     return (
         Message.of(
-            ". Map other spellings with lepton data convert, or ask the proposer to add {labels} to the job",
+            ". Map other spellings with {lepton data convert}, or ask the proposer to add {labels} to the job",
             labels=added[1:-1],
         )
         + (line if len(classes) <= _SHOWN_CLASSES_MAX else "'s label `categories`")

@@ -340,8 +340,8 @@ def _match(declared: Categorical, column: _Column) -> _Matched:
     if column.matching.is_private and matcher.depends_on_other_cells:
         raise LearnerError(
             Message.of(
-                "Column {column} has ambiguous codes, such as 4.1 beside 4.10, or 1 beside 2 for yes and no. "
-                "For a private job, spell its values as the recipe does: map them with lepton data convert.",
+                "Column {column} has ambiguous codes, such as 4.1 beside 4.10, or 1 beside 2 for yes and no. For a "
+                "private job, spell its values as the recipe does: map them with {lepton data convert}.",
                 column=declared.name,
             )
         )
@@ -376,9 +376,8 @@ def _require_known(declared: Categorical, matched: _Matched, is_private: bool) -
     alternative = "" if is_private else Message.of(" or set open = true")
     raise LearnerError(
         Message.of(
-            "Column {column}: most rows have categories that are not in the recipe{examples}. Expected "
-            "{expected}. Map them with lepton data convert. If they are new categories, a job must list "
-            "them{alternative}.",
+            "Column {column}: most rows have categories that are not in the recipe{examples}. Expected {expected}. "
+            "Map them with {lepton data convert}. If they are new categories, a job must list them{alternative}.",
             column=declared.name,
             examples=examples,
             expected=expected,

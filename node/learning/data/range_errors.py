@@ -12,9 +12,11 @@ BEYOND_BOUNDS: Final = "beyond-bounds"
 _CHANGE_BOUNDS: Final = Message.of(
     "If the values are correct, the job needs another `minimum` or `maximum` in [recipe.history]"
 )
-_CHECK_UNIT: Final = Message.of("Check the unit and the thousands separator, and fix the file with lepton data convert")
+_CHECK_UNIT: Final = Message.of(
+    "Check the unit and the thousands separator, and fix the file with {lepton data convert}"
+)
 _MAP_VALUES: Final = Message.of(
-    "Map your values to the job's categories with lepton data convert, or the model treats them as unrelated"
+    "Map your values to the job's categories with {lepton data convert}, or the model treats them as unrelated"
 )
 
 

@@ -9,6 +9,7 @@ from torch import nn
 
 from node.base.gpu_probe import known_kernel_failure, why_kernel_fails
 from node.base.gpus import VISIBLE_VARIABLE, has_nvidia_gpu, missing_device_files
+from node.base.messages import Message
 from node.base.ml.ports import DeviceError
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 
@@ -68,8 +69,12 @@ def preferred_device() -> torch.device:
         return torch.device(next(kind for kind in ("cuda", "mps", "cpu") if why_unavailable(kind) is None))
     if (reason := why_unavailable(torch.device(requested).type)) is not None:
         raise DeviceError(
-            f'[learning] of node.toml sets device = "{requested}", but {reason}. '
-            'Run lepton doctor --gpu, or set device = "auto".'
+            Message.of(
+                '[learning] of node.toml sets device = "{requested}", but {reason}. Run {lepton doctor} --gpu, or set '
+                'device = "auto".',
+                requested=requested,
+                reason=reason,
+            )
         )
     return torch.device(requested)
 

@@ -4,6 +4,7 @@ from typing import Final, Protocol
 
 from pydantic import Field
 
+from node.base.messages import Message
 from node.learning.spec.families import Family
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.settings import Privacy, Training
@@ -69,7 +70,8 @@ def why_time_limit_too_new(recipe: _Recipe, protocol: int) -> str:
     """Why members may fail to read a recipe's time limit, if they may."""
     if recipe.time_limit is None or protocol >= TIME_LIMIT_SINCE:
         return ""
-    return (
-        f"`time_limit` needs protocol version {TIME_LIMIT_SINCE}, but the network has {protocol}. "
-        "Run `lepton network upgrade`"
+    return Message.of(
+        "`time_limit` needs protocol version {needed}, but the network has {protocol}. Run `{lepton network upgrade}`",
+        needed=TIME_LIMIT_SINCE,
+        protocol=protocol,
     )

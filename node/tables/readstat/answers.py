@@ -32,9 +32,14 @@ def _require_same_codes(
     if clashes := miscoded_categories(hidden_labels, expected, missing):
         pairs = listed([f"{code} = {label!r}" for code, label in clashes.items()], "codes")
         raise TableError(
-            f"{file}, column {column}: the `missing` list has a code that is a declared category in this file "
-            f'({pairs}). Ask the proposer to replace the code with its label in their file, such as "Refused". Or '
-            "write this file's labels to a CSV file with lepton data convert, and use that"
+            Message.of(
+                "{file}, column {column}: the `missing` list has a code that is a declared category in this file "
+                '({pairs}). Ask the proposer to replace the code with its label in their file, such as "Refused". Or '
+                "write this file's labels to a CSV file with {lepton data convert}, and use that",
+                file=file,
+                column=column,
+                pairs=pairs,
+            )
         )
 
 

@@ -90,17 +90,18 @@ class Members(Site):
             if step["setting"]:
                 self.set(org, step["setting"])
             elif step["command"]:
-                self._run(host, step["command"])
+                self._run(org, step["command"])
             elif step["port"]:
                 host.router.forward(step["port"], step["target"])
             else:
                 self.restart(org)
 
-    def _run(self, host, command):
+    def _run(self, org, command):
+        host = self.hosts[org]
         if host.router is not None:
             command = command.replace("ROUTER_PUBLIC_IP", host.router.ip)
         program, *words = shlex.split(command.removeprefix("sudo ").replace("INVITE", self.invite))
-        start = [sys.executable, "-P", "-m", "node.cli"] if program == "lepton" else [program]
+        start = self.lepton(org) if program == "lepton" else [program]
         host.run(*start, *words)
 
     def check_remedy(self, org, cause, findings=None):

@@ -105,7 +105,8 @@ class Transcript:
         assert text.splitlines() == path.read_text().splitlines()
 
     async def _output(self, line: str) -> str:
-        words = ["lepton", "--dir", str(self.cluster["m1"].folder.root), *shlex.split(line.replace("JOB", self.job))]
+        words = ["lepton", *shlex.split(line.replace("JOB", self.job))]
+        self._monkeypatch.setenv("LEPTON_DIR", str(self.cluster["m1"].folder.root))
         self._monkeypatch.setattr(sys, "argv", words)
         return await asyncio.to_thread(_run_main)
 

@@ -18,9 +18,7 @@ from node.api.remote import NeedsServer, RemoteError, RemoteMember, Unauthorized
 from node.api.remote.logins import logins_file, server_url
 from node.app.operations.table import remote_commands
 from node.base.errors import ExplainedError
-from node.base.messages import Message
 from node.cli.main import lepton as cli
-from node.cli.remote.commands import for_remote_user
 from tests.tools.remote_user import use_laptop, web_server, write_certificate
 
 pytestmark = pytest.mark.tier("ci")
@@ -260,23 +258,6 @@ def test_every_other_command_says_that_it_needs_the_server(laptop):
     assert "either --dir" in str(CliRunner().invoke(cli, ["--remote", url, "--dir", "north", "status"]).exception)
     assert "needs an address" in str(CliRunner().invoke(cli, ["--remote", "", "status"]).exception)
     assert list(laptop.iterdir()) == []
-
-
-def test_suggested_commands_get_the_address_unless_they_need_the_server():
-    message = Message.of(
-        "Run: {lepton study approve} 5b {--data FILE}, or `{lepton status}`; then {lepton job logs} 3f, {lepton doctor}"
-    )
-
-    assert for_remote_user(message, "https://n.example") == (
-        "Run: lepton --remote https://n.example study approve 5b --dataset NAME, or `lepton --remote https://n.example "
-        "status`; then lepton job logs 3f, lepton doctor"
-    )
-
-
-def test_a_name_that_looks_like_a_command_is_not_rewritten():
-    message = Message.of("{column} is empty: {lepton study show}", column="lepton status")
-
-    assert for_remote_user(message, "https://n") == "lepton status is empty: lepton --remote https://n study show"
 
 
 def test_local_use_does_not_import_the_http_client():

@@ -24,7 +24,7 @@ DONE = RUNNING | {
     **{"state": "done", "training_round": 190, "awaited": [], "model": "ab" * 32, "model_path": None},
     "boosting": UNKNOWN | LOSSES | {"stage": "done", "rounds": 178, "best_round": 138, "stopped_early": True},
 }
-STATUS = {"height": 3, "loss": None, "worked_on": None, "failing_jobs": {}, "peers": [], "trouble": ""}
+STATUS = {"org": "ada", "height": 3, "loss": None, "worked_on": None, "failing_jobs": {}, "peers": [], "trouble": ""}
 
 
 def running(rounds):

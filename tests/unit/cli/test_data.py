@@ -76,7 +76,7 @@ def test_a_damaged_record_and_a_damaged_chunk_are_both_named(tmp_path: Path) -> 
 
     assert "checked 3 versions and found damage in 1 chunk and 1 record" in str(told.exception)
     assert "the record of version 1 of first cannot be read" in told.stderr
-    assert "lepton data restore second --version 1" in told.stderr
+    assert f"lepton --dir {root} data restore second --version 1" in told.stderr
     assert [(p["name"], p["version"], p["chunk"]) for p in as_json["problems"]] == [
         ("first", 1, None),
         ("second", 1, 1),

@@ -88,6 +88,9 @@ class FakeMember:
     async def __aexit__(self, *_):
         pass
 
+    async def status(self):
+        return {"org": "ada"}
+
     async def _accept(self, *_, **__):
         self.accepted += 1
         return OUTCOME
@@ -111,7 +114,7 @@ def output_of(tmp_path, monkeypatch):
     def run(*arguments, job=JOB):
         member = FakeMember(job)
         monkeypatch.setattr("node.cli.common.Member", member.connect)
-        result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", *arguments])
+        result = CliRunner().invoke(lepton, ["job", *arguments], env={"LEPTON_DIR": str(tmp_path)})
         assert result.exit_code == 0, result.exception
         return result.stdout.splitlines()
 
@@ -170,6 +173,18 @@ def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
         "Approved job 3f9a. Waiting for: cid.",
         "To start with those who approved, bob can run: lepton job start 3f9a",
     ]
+
+
+@pytest.mark.parametrize(
+    ("proposer", "command"), [("ada", "lepton --dir north job start"), ("bob", "lepton job start")]
+)
+def test_only_the_proposer_gets_its_folder_in_the_command_for_an_early_start(proposer, command, monkeypatch):
+    job = JOB | {"state": "proposed", "proposer": proposer, "start_with": 2, "approved": ["ada", "bob"]}
+    monkeypatch.setattr("node.cli.common.Member", FakeMember(job).connect)
+
+    result = CliRunner().invoke(lepton, ["--dir", "north", "job", "approve", "3f9a", "--yes", "--data", "rows.csv"])
+
+    assert f"{proposer} can run: {command} 3f9a" in result.stdout
 
 
 def test_a_proposal_and_the_details_of_an_approval_show_the_protections(output_of):

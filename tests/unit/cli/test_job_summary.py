@@ -44,7 +44,7 @@ def show(tmp_path, monkeypatch):
         member = FakeMember(job)
         member.jobs, member.status = SimpleNamespace(get=get, changes=changes), status
         monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
-        result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "show", "3f9a", *options])
+        result = CliRunner().invoke(lepton, ["job", "show", "3f9a", *options], env={"LEPTON_DIR": str(tmp_path)})
         assert result.exit_code == 0, result.exception
         return result.output.splitlines()
 

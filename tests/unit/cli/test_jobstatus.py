@@ -18,7 +18,7 @@ JOB = {
     "notes": [],
     "unused_rounds": [],
 }
-STATUS = {"worked_on": "3f9a", "notes": [], "failing_jobs": {}, "peers": []}
+STATUS = {"org": "ada", "worked_on": "3f9a", "notes": [], "failing_jobs": {}, "peers": []}
 
 
 def messages(*states, status=STATUS):

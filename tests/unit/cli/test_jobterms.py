@@ -27,7 +27,7 @@ JOB = {
 
 def shown(**changes):
     with console.capture() as capture:
-        print_job(JOB | changes)
+        print_job(JOB | changes, "east")
     return " ".join(capture.get().replace("│", " ").split())
 
 

@@ -82,6 +82,7 @@ def test_a_command_loads_no_other_command():
         "owner",
         "progress",
         "repeated_options",
+        "suggestions",
         "verbose",
     )
     assert found.split() == [f"node.cli.{name}" for name in parts]

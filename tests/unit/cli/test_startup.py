@@ -42,7 +42,8 @@ def test_help_imports_no_command_and_no_client():
     assert "Get started" in output
     assert modules & (NEVER | {"asyncio", "grpc", "pydantic"}) == set()
     assert {name for name in modules if name.startswith("node.cli.")} == {
-        f"node.cli.{name}" for name in ("accepting", "basics", "lazy_commands", "main", "ordering", "owner", "verbose")
+        f"node.cli.{name}"
+        for name in ("accepting", "basics", "lazy_commands", "main", "ordering", "owner", "suggestions", "verbose")
     }
 
 

@@ -12,6 +12,7 @@ from typing import BinaryIO
 from node.app.admin.archive.contents import is_database, is_followed, must_settle, walk
 from node.app.admin.archive.errors import ArchiveError, require_space
 from node.app.admin.archive.records import CONTENT_BYTES_MAX, Content, Directory, File, Record, Removal
+from node.base.messages import Message
 
 _FOLDER: tuple[int, ...] = ()
 """The stamp of every folder."""
@@ -106,8 +107,12 @@ def database_copy(root: Path, database: Path, copy_into: Callable[[sqlite3.Conne
         except (sqlite3.Error, OSError) as error:
             reason = getattr(error, "strerror", None) or error
             raise ArchiveError(
-                f"cannot copy {database} ({reason}), so no backup was made: its disk needs room for a temporary copy "
-                "of it. If it has that, run: lepton doctor"
+                Message.of(
+                    "cannot copy {database} ({reason}), so no backup was made: its disk needs room for a temporary "
+                    "copy of it. If it has that, run: {lepton doctor}",
+                    database=database,
+                    reason=reason,
+                )
             ) from error
         yield file.file  # type: ignore[misc]
 

@@ -15,6 +15,7 @@ from node.app.admin.archive.contents import DEPTH_MAX, is_data_link, is_omitted
 from node.app.admin.archive.errors import require_space
 from node.app.admin.archive.records import Content, Defect, Directory, File, Link, Record, Removal, Summary
 from node.base.machine import sync_file
+from node.base.messages import Message
 from node.edge.storage import PRIVATE_MODE, FileDamaged
 from node.edge.storage.files import FOLDER_MODE
 
@@ -40,7 +41,13 @@ def checked(archive: Path, records: Iterable[Record]) -> Iterator[Record]:
         if entries > ENTRIES_MAX or links > LINKS_MAX:
             fault = "too many files"
         if fault is not None:
-            raise FileDamaged(f"{archive} has {fault}, which `lepton backup` never writes: use another backup")
+            raise FileDamaged(
+                Message.of(
+                    "{archive} has {fault}, which `{lepton backup elsewhere}` never writes: use another backup",
+                    archive=archive,
+                    fault=fault,
+                )
+            )
         yield record
 
 

@@ -1,7 +1,6 @@
 """What the operator must do or decide after a restore, as far as the restored folder shows it."""
 
 import os
-import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.users import Users
 from node.app.text.timestamps import iso
+from node.base.messages import Message
 from node.core.permits import Kind
 from node.edge.storage import StoreError
 from node.ledger.apply import members_at_head
@@ -34,15 +34,14 @@ class NextStep:
 
 def next_steps(staged: Folder, root: Path, summary: Summary, survivors: tuple[str, ...]) -> Iterator[NextStep]:
     """The steps for the folder `staged`, which is about to become `root`. Raises `OSError`."""
-    lepton = f"lepton --dir {shlex.quote(str(root))}"
-    for code, text in _before_start(staged, root, summary, survivors, lepton):
+    for code, text in _before_start(staged, root, summary, survivors):
         yield NextStep(code, text, is_before_start=True)
-    for code, text in _after_start(staged, survivors, lepton):
+    for code, text in _after_start(staged, survivors):
         yield NextStep(code, text, is_before_start=False)
 
 
 def _before_start(
-    staged: Folder, root: Path, summary: Summary, survivors: tuple[str, ...], lepton: str
+    staged: Folder, root: Path, summary: Summary, survivors: tuple[str, ...]
 ) -> Iterator[tuple[str, str]]:
     yield "old-daemon", "Make sure that the old daemon can never run again. Two would get this member suspended."
     if summary.folder != str(root.resolve()) and os.path.exists(Folder(Path(summary.folder)).settings):
@@ -65,31 +64,48 @@ def _before_start(
         "withheld task results, and changes to users or node.toml.",
     )
     if staged.genesis.exists() and not staged.ledger.exists():
-        yield "no-ledger", f"If the member finds no peer, ask one for an invite: {lepton} network join INVITE"
+        yield (
+            "no-ledger",
+            Message.of("If the member finds no peer, ask one for an invite: {lepton network join} INVITE"),
+        )
 
 
-def _after_start(staged: Folder, survivors: tuple[str, ...], lepton: str) -> Iterator[tuple[str, str]]:
+def _after_start(staged: Folder, survivors: tuple[str, ...]) -> Iterator[tuple[str, str]]:
     if staged.halt.exists():
-        yield "halt", f"A halt was set. If that upgrade is over, run: {lepton} halt-at --off"
+        yield "halt", Message.of("A halt was set. If that upgrade is over, run: {lepton halt-at} --off")
     if _may_need_vote(staged):
         yield (
             "recover",
-            "This member neither votes nor uses data until it sees new blocks. Ask the others whether the network "
-            f"still has three members or fewer. Only then does it need: {lepton} recover",
+            Message.of(
+                "This member neither votes nor uses data until it sees new blocks. Ask the others whether the network "
+                "still has three members or fewer. Only then does it need: {lepton recover}"
+            ),
         )
-    yield "doctor", f"Once it has caught up, look for missing data sets and keys: {lepton} doctor"
-    yield "verify-data", f"Check the vault, which also finishes removals in outside stores: {lepton} data verify"
-    yield "confirm-permits", f"Then confirm or reject the consent that is newer than the backup: {lepton} permit list"
+    yield "doctor", Message.of("Once it has caught up, look for missing data sets and keys: {lepton doctor}")
+    yield (
+        "verify-data",
+        Message.of("Check the vault, which also finishes removals in outside stores: {lepton data verify}"),
+    )
+    yield (
+        "confirm-permits",
+        Message.of("Then confirm or reject the consent that is newer than the backup: {lepton permit list}"),
+    )
     if staged.permits.name not in survivors:
-        yield "repeat-purges", f"Repeat each purge since the backup, which has those files again: {lepton} purge ID"
+        yield (
+            "repeat-purges",
+            Message.of("Repeat each purge since the backup, which has those files again: {lepton purge} ID"),
+        )
     if names := [account.name for account in Users(staged).all() if account.credentials]:
         yield (
             "renew-users",
-            f"The first start voids the links and tokens of {_listed(names)}. Give each a new one: "
-            f"{lepton} user renew NAME --link, or --token",
+            Message.of(
+                "The first start voids the links and tokens of {names}. Give each a new one: {lepton user renew} NAME "
+                "--link, or --token",
+                names=_listed(names),
+            ),
         )
     if jobs := _open_jobs(staged):
-        yield "open-jobs", f"Check what was running ({_listed(jobs)}): {lepton} status"
+        yield "open-jobs", Message.of("Check what was running ({jobs}): {lepton status}", jobs=_listed(jobs))
 
 
 def _may_need_vote(staged: Folder) -> bool:

@@ -16,6 +16,7 @@ from typing import BinaryIO, Final, TypeAlias
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from node.base.codec import DecodeError, decode, encode
+from node.base.messages import Message
 from node.edge.storage import FileDamaged
 from node.edge.storage.formats import check_tag
 from node.edge.storage.keys import WRAPPED_KEY_BYTES, unwrap_archive_key, wrap_archive_key
@@ -26,7 +27,7 @@ CONTENT_BYTES_MAX: Final = 1 << 20
 _LENGTH: Final = struct.Struct(">I")
 _OTHER_FORMATS: Final = {
     b"\x1f\x8b": "it may be a tar archive, which docs/operations.md#restore-a-tar-archive covers",
-    b"lepton chain": "it is an export of the ledger, which `lepton chain import` reads",
+    b"lepton chain": Message.of("it is an export of the ledger, which `{lepton chain import elsewhere}` reads"),
 }
 
 
@@ -154,8 +155,15 @@ def read_tag(path: Path, file: BinaryIO) -> None:
     check_tag(path, tag, TAG)
     for start, advice in _OTHER_FORMATS.items():
         if tag.startswith(start):
-            raise FileDamaged(f"{path} is not from `lepton backup`: {advice}")
-    raise FileDamaged(f"{path} is not from `lepton backup`, or its start is damaged: check that it is the right file")
+            raise FileDamaged(
+                Message.of("{path} is not from `{lepton backup elsewhere}`: {advice}", path=path, advice=advice)
+            )
+    raise FileDamaged(
+        Message.of(
+            "{path} is not from `{lepton backup elsewhere}`, or its start is damaged: check that it is the right file",
+            path=path,
+        )
+    )
 
 
 def read_records(path: Path, file: BinaryIO, passphrase: str) -> Iterator[Record]:

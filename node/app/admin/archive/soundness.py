@@ -128,4 +128,4 @@ def _find_lost_data(stores: Stores) -> Iterator[Damage]:
     # The ledger's own parts report its damage.
     with suppress(*STATE_ERRORS), stored_ledger(stores.folder) as state:
         for lost in lost_data(stores.folder, stores.org, state):
-            yield Damage(stores.folder.vault / "sets" / lost.name, lost.message, lost.advice(stores.lepton))
+            yield Damage(stores.folder.vault / "sets" / lost.name, lost.message, lost.advice)

@@ -29,7 +29,7 @@ def backup_age(snapshot: Snapshot) -> Iterator[Finding]:
     if not backups.warn_days:
         return
     limit_ms = backups.warn_days * DAY_MS
-    advice = f"run: {snapshot.lepton} backup FILE, and check the timer: see docs/operations.md#schedule-backups"
+    advice = Message.of("run: {lepton backup} FILE, and check the timer: see docs/operations.md#schedule-backups")
     if backups.last_ms is None:
         if backups.since_ms is not None and snapshot.now_ms - backups.since_ms > limit_ms:
             yield Finding("backups", Severity.WARNING, Message.of("no sound backup is recorded"), advice)
@@ -39,7 +39,7 @@ def backup_age(snapshot: Snapshot) -> Iterator[Finding]:
         message = Message.of(
             "the last sound backup lacks some of this member's keys: {keys}", keys=", ".join(backups.unsaved_keys)
         )
-        yield Finding("backups", Severity.WARNING, message, f"run: {snapshot.lepton} backup FILE")
+        yield Finding("backups", Severity.WARNING, message, Message.of("run: {lepton backup} FILE"))
     elif age_ms > limit_ms:
         message = Message.of("the last sound backup is more than {days} old", days=counted(backups.warn_days, "day"))
         yield Finding("backups", Severity.WARNING, message, advice)

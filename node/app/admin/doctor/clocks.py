@@ -81,9 +81,9 @@ def ledger_ahead(snapshot: Snapshot) -> Iterator[Finding]:
         seconds=ahead_ms / 1000,
         time=iso(head_ms),
     )
-    advice = (
-        "synchronize the clock with NTP. If it is right, wait until that time, or reset the ledger's time with the "
-        f"other members: {snapshot.lepton} network refound FILE --reset-time --with ORG"
+    advice = Message.of(
+        "synchronize the clock with NTP. If it is right, wait until that time, or reset the ledger's time with "
+        "the other members: {lepton network refound} FILE --reset-time --with ORG"
     )
     yield Finding("clocks", Severity.PROBLEM, message, advice)
 

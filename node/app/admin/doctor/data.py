@@ -4,12 +4,13 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
+from node.base.messages import Message
 
 
 def missing_data(snapshot: Snapshot) -> Iterator[Finding]:
     """Registered data sets that the vault lacks."""
     for lost in () if snapshot.ledger is None else snapshot.ledger.lost_data:
-        yield Finding("data", Severity.PROBLEM, lost.message, lost.advice(snapshot.lepton))
+        yield Finding("data", Severity.PROBLEM, lost.message, lost.advice)
 
 
 def released_data(snapshot: Snapshot) -> Iterator[Finding]:
@@ -19,15 +20,17 @@ def released_data(snapshot: Snapshot) -> Iterator[Finding]:
         grant = f"the {exposure.operation} grant {exposure.grant[:8]}, which does not allow that"
         if exposure.recipient == snapshot.org:
             if exposure.fetches:
-                advice = (
-                    f"notify its owner, and delete it if you still have it: {snapshot.lepton} data remove "
-                    f"{exposure.data}"
+                advice = Message.of(
+                    "notify its owner, and delete it if you still have it: {lepton data remove} {data}",
+                    data=exposure.data,
                 )
                 yield Finding("data", Severity.NOTE, f"this member fetched {data} under {grant}", advice)
         elif exposure.fetches:
-            advice = (
-                f"assume that {exposure.recipient} has the rows, and ask it to delete them; "
-                f"for the dates: {snapshot.lepton} audit --data {exposure.data}"
+            advice = Message.of(
+                "assume that {recipient} has the rows, and ask it to delete them; for the dates: {lepton audit} "
+                "--data {data}",
+                recipient=exposure.recipient,
+                data=exposure.data,
             )
             yield Finding("data", Severity.WARNING, f"{exposure.recipient} fetched {data} under {grant}", advice)
         else:

@@ -39,6 +39,8 @@ def network_filesystem(snapshot: Snapshot) -> Iterator[Finding]:
                 "can corrupt the ledger",
                 filesystem=snapshot.disk.filesystem,
             ),
-            "stop the daemon and move the folder to a local disk or block volume. "
-            f"Data sets can stay on the share: {snapshot.lepton} data add --place FOLDER",
+            Message.of(
+                "stop the daemon and move the folder to a local disk or block volume. Data sets can stay on the "
+                "share: {lepton data add} --place FOLDER"
+            ),
         )

@@ -38,27 +38,31 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
         has_findings = True
         advice = "restore it from a backup"
         if name == "genesis.json":
-            advice = (
-                f"join a network: {snapshot.lepton} network join INVITE; "
-                f"or install its genesis file: {snapshot.lepton} network install GENESIS"
+            advice = Message.of(
+                "join a network: {lepton network join} INVITE; or install its genesis file: "
+                "{lepton network install} GENESIS"
             )
         yield Finding("folder", Severity.PROBLEM, Message.of("{name} is missing", name=name), advice)
     for name in snapshot.folder.exposed:
         has_findings = True
-        advice = f"chmod 600 {name}; if it may have been read, rotate the key: {snapshot.lepton} keys rotate KEY --now"
+        advice = Message.of(
+            "chmod 600 {name}; if it may have been read, rotate the key: {lepton keys rotate} KEY --now", name=name
+        )
         yield Finding(
             "folder", Severity.PROBLEM, Message.of("other users of this machine can read {name}", name=name), advice
         )
     for error in snapshot.folder.newer:
         has_findings = True
-        advice = (
-            f"install a newer Lepton, then: {snapshot.lepton} run. "
-            "If none has used this folder, see docs/self-check.md#if-a-format-number-is-damaged"
+        advice = Message.of(
+            "install a newer Lepton, then: {lepton run}. If none has used this folder, see "
+            "docs/self-check.md#if-a-format-number-is-damaged"
         )
         yield Finding("folder", Severity.PROBLEM, error, advice)
     for error in snapshot.folder.damaged:
         has_findings = True
-        advice = f"restore it from a backup; the ledger can also be fetched from peers: {snapshot.lepton} chain repair"
+        advice = Message.of(
+            "restore it from a backup; the ledger can also be fetched from peers: {lepton chain repair}"
+        )
         yield Finding("folder", Severity.PROBLEM, error, advice)
     if not snapshot.folder.vote_log and snapshot.ledger is not None:
         has_findings = True
@@ -69,8 +73,10 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
                 "the vote log is missing (votes.log): after a start without it, this member abstains until there "
                 "is no risk of contradicting its earlier votes"
             ),
-            "start the daemon, or restart it if it is voting, and keep it connected to its peers; it resumes voting "
-            f"automatically. For a network of three or fewer, see: {snapshot.lepton} recover --help",
+            Message.of(
+                "start the daemon, or restart it if it is voting, and keep it connected to its peers; it resumes "
+                "voting automatically. For a network of three or fewer, see: {lepton recover} --help"
+            ),
         )
     if not has_findings:
         yield Finding("folder", Severity.OK, "all files are present, and secret files are private")
@@ -110,9 +116,9 @@ def daemon(snapshot: Snapshot) -> Iterator[Finding]:
         )
         yield Finding("daemon", Severity.PROBLEM, f"running but not responding: {snapshot.daemon_failure}", advice)
     else:
-        advice = f"start it: {snapshot.lepton} run"
+        advice = Message.of("start it: {lepton run}")
         if snapshot.folder.is_retired:
-            advice = f"this member has retired its chain, so first finish: {snapshot.lepton} network refound FILE"
+            advice = Message.of("this member has retired its chain, so first finish: {lepton network refound} FILE")
         yield Finding("daemon", Severity.PROBLEM, "not running", advice)
 
 
@@ -131,7 +137,7 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
     if snapshot.daemon is not None and (snapshot.daemon.admission or snapshot.daemon.download):
         return  # The ledger is out of date, and the area `admission` says why.
     if ledger.standing is None:
-        advice = f"start the daemon, which waits for the members' votes: {snapshot.lepton} run"
+        advice = Message.of("start the daemon, which waits for the members' votes: {lepton run}")
         yield Finding("keys", Severity.PROBLEM, Message.of("{org} is not on the ledger", org=snapshot.org), advice)
         return
     for name in ledger.revoked:
@@ -139,7 +145,7 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
             "keys",
             Severity.PROBLEM,
             Message.of("the members have revoked {effect}", effect=_REVOCATION_EFFECTS[name]),
-            rotation_advice(snapshot, ledger.revoked),
+            rotation_advice(ledger.revoked),
         )
     if ledger.contradiction is not None and snapshot.now_ms - ledger.contradiction[1] < DAY_MS:
         message = Message.of(
@@ -148,16 +154,16 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
             "backup",
             height=ledger.contradiction[0],
         )
-        advice = (
-            "shut down the second daemon permanently; if there is none and votes.log was not restored, the node key "
-            f"is compromised: {snapshot.lepton} keys rotate node --now"
+        advice = Message.of(
+            "shut down the second daemon permanently; if there is none and votes.log was not restored, the node "
+            "key is compromised: {lepton keys rotate} node --now"
         )
         # If the member is not suspended, it was admitted again, so the cause has probably been removed.
         severity = Severity.PROBLEM if ledger.standing in OUTSIDE else Severity.WARNING
         yield Finding("keys", severity, message, advice)
     if ledger.stored_keys:
         message = Message.of("new keys are stored, but not active: {keys}", keys=", ".join(ledger.stored_keys))
-        yield Finding("keys", Severity.WARNING, message, f"back up the folder, then: {snapshot.lepton} keys activate")
+        yield Finding("keys", Severity.WARNING, message, Message.of("back up the folder, then: {lepton keys activate}"))
     sequence = ledger.card_sequence or 0
     if card.sequence > sequence:
         yield Finding(
@@ -168,8 +174,10 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
                 number=card.sequence,
                 sequence=sequence,
             ),
-            "after lepton keys reset, wait for the members' vote, and for this member to catch up; "
-            "otherwise send this folder's card.json to any member, who runs: lepton keys present FILE",
+            Message.of(
+                "after {lepton keys reset}, wait for the members' vote, and for this member to catch up; otherwise "
+                "send this folder's card.json to any member, who runs: {lepton keys present elsewhere} FILE"
+            ),
         )
     elif card.sequence < sequence:
         message = Message.of(
@@ -186,8 +194,9 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
             advice += f". If no backup has them, see {LOST_KEYS}"
             yield Finding("keys", Severity.PROBLEM, message, advice)
     if snapshot.daemon is not None:
-        reload_advice = (
-            f"restore the key file to keys/, then: {snapshot.lepton} keys take. If it is lost, see {LOST_KEYS}"
+        reload_advice = Message.of(
+            "restore the key file to keys/, then: {lepton keys take}. If it is lost, see {lost_keys}",
+            lost_keys=LOST_KEYS,
         )
         if ledger.node_key is not None and ledger.node_key not in snapshot.daemon.held.get("node", ()):
             message = Message.of(
@@ -217,8 +226,9 @@ def _certificate_expiry(snapshot: Snapshot) -> Iterator[Finding]:
     for org, until_ms in sorted(snapshot.ledger.tls_until_ms.items()):
         days = (until_ms - snapshot.now_ms) // DAY_MS
         own = org == snapshot.org
-        prefix = f"renew it: {snapshot.lepton}" if own else f"ask the operator of {org} to run: lepton"
-        advice = f"{prefix} keys rotate tls"
+        advice = Message.of("renew it: {lepton keys rotate} tls")
+        if not own:
+            advice = Message.of("ask the operator of {org} to run: {lepton keys rotate elsewhere} tls", org=org)
         if days < 0:
             message = (
                 f"{org}'s TLS certificate expired {counted(-days, 'day')} ago: until it is renewed, "
@@ -264,7 +274,7 @@ def disk(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding("disk", Severity.PROBLEM, free + growth, "free some space: the daemon stops if the disk is full")
     elif disk.free_bytes < FREE_BYTES_LOW or (days is not None and days < FREE_DAYS_LOW):
         time_left = "" if days is None else Message.of(", enough for {days}", days=counted(round(days), "day"))
-        advice = f"free some space soon, or stop the daemon and prune: {snapshot.lepton} chain prune --keep 10000"
+        advice = Message.of("free some space soon, or stop the daemon and prune: {lepton chain prune} --keep 10000")
         yield Finding("disk", Severity.WARNING, free + time_left + growth, advice)
     else:
         yield Finding("disk", Severity.OK, free + growth)
@@ -283,28 +293,29 @@ def waiting(snapshot: Snapshot) -> Iterator[Finding]:
     if daemon is not None:
         if daemon.silent_because is not None:
             until = "" if daemon.silent_until is None else f" until height {daemon.silent_until}"
-            message = f"this member is not voting{until}: {daemon.silent_because}"
+            message = f"this member is not voting{until}: " + daemon.silent_because
             yield Finding(
                 "waiting",
                 Severity.WARNING,
                 message,
-                "keep it connected to its peers; "
-                f"if the chain cannot progress without it: {snapshot.lepton} recover --help",
+                Message.of(
+                    "keep it connected to its peers; if the chain cannot progress without it: {lepton recover} --help"
+                ),
             )
         if daemon.unfit_because is not None:
-            message = f"this member cannot vote or accept blocks: {daemon.unfit_because}"
+            message = "this member cannot vote or accept blocks: " + daemon.unfit_because
             if daemon.diverged_at is None:
                 yield Finding(
-                    "waiting", Severity.PROBLEM, message, f"install that version, then: {snapshot.lepton} run"
+                    "waiting", Severity.PROBLEM, message, Message.of("install that version, then: {lepton run}")
                 )
         elif daemon.halted:
             message = f"halted at height {daemon.halt_at}, at the operator's request"
             yield Finding(
-                "waiting", Severity.WARNING, message, f"upgrade, then resume: {snapshot.lepton} halt-at --off"
+                "waiting", Severity.WARNING, message, Message.of("upgrade, then resume: {lepton halt-at} --off")
             )
         elif daemon.halt_at is not None:
             message = f"scheduled to halt at height {daemon.halt_at}"
-            yield Finding("waiting", Severity.NOTE, message, f"to cancel: {snapshot.lepton} halt-at --off")
+            yield Finding("waiting", Severity.NOTE, message, Message.of("to cancel: {lepton halt-at} --off"))
     if ledger is not None and ledger.queue:
         message = (
             f"{counted(len(ledger.queue), 'accepted membership change')} not yet in effect: {', '.join(ledger.queue)}"
@@ -312,7 +323,7 @@ def waiting(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding("waiting", Severity.NOTE, message, "nothing to do: they take effect within the next few blocks")
     if ledger is not None and ledger.motions:
         message = f"{counted(ledger.motions, 'open motion')}"
-        yield Finding("waiting", Severity.NOTE, message, f"review and vote: {snapshot.lepton} network motions")
+        yield Finding("waiting", Severity.NOTE, message, Message.of("review and vote: {lepton network motions}"))
     if daemon is not None and daemon.pending:
         yield Finding("waiting", Severity.NOTE, f"{counted(daemon.pending, 'transaction')} in the queue", "see quorum")
 
@@ -320,5 +331,7 @@ def waiting(snapshot: Snapshot) -> Iterator[Finding]:
 def training(snapshot: Snapshot) -> Iterator[Finding]:
     """Running jobs in which this member cannot train."""
     for job, reason in {} if snapshot.daemon is None else snapshot.daemon.failing_jobs.items():
-        advice = f"fix the cause so that it can rejoin, or leave the job: {snapshot.lepton} job leave {job[:16]}"
+        advice = Message.of(
+            "fix the cause so that it can rejoin, or leave the job: {lepton job leave} {job}", job=job[:16]
+        )
         yield Finding("training", Severity.PROBLEM, f"this member cannot train in job {job[:16]}: {reason}", advice)

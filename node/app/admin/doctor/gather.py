@@ -8,7 +8,6 @@ import fcntl
 import hashlib
 import os
 import secrets
-import shlex
 import shutil
 import time
 from contextlib import closing
@@ -125,7 +124,6 @@ def read_member(folder: Folder, settings: Settings, daemon: DaemonInfo | None) -
         confirmed_ms=read_confirmed_ms(folder),
         own_ports=(),
         listen_port=PortInfo(settings.listen, False, "not tested"),
-        lepton=f"lepton --dir {shlex.quote(str(folder.root))}",
     )
 
 

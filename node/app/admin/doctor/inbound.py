@@ -14,6 +14,7 @@ from ipaddress import ip_address, ip_network
 from node.app.admin.daemon_status import DaemonInfo
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import PortInfo, Snapshot
+from node.base.messages import Message
 from node.edge.storage.identity import EVERY_INTERFACE
 from node.edge.transport import host_of
 
@@ -58,9 +59,9 @@ def _listener_fault(snapshot: Snapshot) -> _Cause | None:
     if daemon is None:
         if snapshot.daemon_failure is not None or not listener.open:
             return None
-        remedy = (
+        remedy = Message.of(
             "stop that program, or change `listen` in node.toml and publish the new address: "
-            f"{snapshot.lepton} keys address HOST:PORT"
+            "{lepton keys address} HOST:PORT"
         )
         return _Cause(f"another program is using the port of {snapshot.listen}", remedy)
     if listener.open:
@@ -146,16 +147,16 @@ def _leads_elsewhere(snapshot: Snapshot, daemon: DaemonInfo, port: PortInfo) -> 
     if not _listens_toward_peers(snapshot):
         forward += f", then {_listen_everywhere(snapshot.listen)}"
     if _is_private(ip) or not _is_behind_nat(snapshot):
-        remedy = f"{_accept(snapshot, daemon)}. If {ip} is your NAT router, instead {forward}"
+        remedy = _accept(snapshot, daemon) + f". If {ip} is your NAT router, instead {forward}"
         return _Cause(f"{leads}, which is another machine: {port.says}", remedy)
     leads += ", presumably this machine's NAT router"
-    otherwise = f"If {ip} is not your router, also {_publish(snapshot, daemon, _router_address(port.address))}"
+    otherwise = f"If {ip} is not your router, also " + _publish(daemon, _router_address(port.address))
     if not daemon.reached_by:
         # Many routers don't forward connections that come from inside (hairpinning).
         says = f"{leads}. No peer has tested its port forwarding yet"
-        return _Cause(says, f"unless you have done so, {forward}. {otherwise}", is_certain=False)
+        return _Cause(says, f"unless you have done so, {forward}. " + otherwise, is_certain=False)
     firewall = _open_firewall(snapshot, str(daemon.listening))
-    remedy = f"{forward}. If it is already forwarded, {firewall}. {otherwise}"
+    remedy = f"{forward}. If it is already forwarded, {firewall}. " + otherwise
     return _Cause(f"{leads}. Peers cannot connect: it does not forward the port, or a firewall blocks it", remedy)
 
 
@@ -198,14 +199,16 @@ def _accept(snapshot: Snapshot, daemon: DaemonInfo) -> str:
     # For an applicant, the command that publishes the address also replaces the listener.
     if daemon.admission is None and not _listens_toward_peers(snapshot):
         steps.append(_listen_everywhere(snapshot.listen))
-    steps.append(_publish(snapshot, daemon, address))
-    return ", then ".join(steps)
+    steps.append(_publish(daemon, address))
+    return Message(", then ").join(steps)
 
 
-def _publish(snapshot: Snapshot, daemon: DaemonInfo, address: str) -> str:
+def _publish(daemon: DaemonInfo, address: str) -> str:
     if daemon.admission is not None:
-        return f"run `{snapshot.lepton} network join INVITE --address {address}`, then {RESTART}"
-    return f"run `{snapshot.lepton} keys address {address}`"
+        return Message.of(
+            "run `{lepton network join} INVITE --address {address}`, then {restart}", address=address, restart=RESTART
+        )
+    return Message.of("run `{lepton keys address} {address}`", address=address)
 
 
 def _router_address(address: str) -> str:

@@ -9,6 +9,7 @@ from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.presence import refuses_certificate
 from node.app.text.units import counted
+from node.base.messages import Message
 
 CLOCK_FAULT = "off this member's clock"
 """The end of the reason for rejecting a proposal's time."""
@@ -16,16 +17,16 @@ CERTIFICATE_UNKNOWN = "CERTIFICATE_VERIFY_FAILED"
 """gRPC's error when the client does not accept the server's certificate."""
 
 
-def rotation_advice(snapshot: Snapshot, revoked: Sequence[str]) -> str:
+def rotation_advice(revoked: Sequence[str]) -> str:
     """Advice for replacing revoked keys, which must all be rotated in a single card."""
     if tuple(revoked) == ("data",):
-        return f"rotate it: {snapshot.lepton} keys rotate data"
-    renew = f"{snapshot.lepton} keys rotate {' '.join(revoked)} --card-out FILE; then"
+        return Message.of("rotate it: {lepton keys rotate} data")
+    renew = Message.of("{lepton keys rotate} {revoked} --card-out FILE; then", revoked=" ".join(revoked))
     if "node" in revoked:
-        return f"{renew} the other members run: lepton network admit FILE"
+        return Message.of("{renew} the other members run: {lepton network admit elsewhere} FILE", renew=renew)
     if "organisation" in revoked:
-        return f"{renew} the other members run: lepton network replace FILE"
-    return f"{renew} any other member runs: lepton keys present FILE"
+        return Message.of("{renew} the other members run: {lepton network replace elsewhere} FILE", renew=renew)
+    return Message.of("{renew} any other member runs: {lepton keys present elsewhere} FILE", renew=renew)
 
 
 def links(snapshot: Snapshot) -> Iterator[Finding]:
@@ -69,27 +70,29 @@ def _why_unconnected(snapshot: Snapshot, daemon: DaemonInfo, peer: PeerInfo) -> 
     """The reason why there is no link to the peer, and the advice."""
     ledger = snapshot.ledger
     if ledger is not None and "tls" in ledger.revoked:
-        return "this member's TLS key was revoked", rotation_advice(snapshot, ledger.revoked)
+        return "this member's TLS key was revoked", rotation_advice(ledger.revoked)
     if ledger is not None and ledger.standing in OUTSIDE:
         return "this organisation is not currently a member", "see quorum"
     failure = peer.failure or "no connection was made"
     if CERTIFICATE_UNKNOWN in failure:
         return _unknown_certificate(snapshot, daemon)
     reason = _grpc_reason(failure)
-    ask = "ask its operator to run lepton doctor"
+    ask = Message.of("ask its operator to run {lepton doctor elsewhere}")
     if refuses_certificate(failure) or peer.refused:
         # A connection may have been made, so the network is not known to be at fault.
         return reason, ask
     if peer.linked_with:
         reason += f". It is online, with links to {', '.join(peer.linked_with)}"
         # Only its own doctor can tell what is wrong with its address.
-        advice = f"{ask}. If that finds no fault, see area 'ports' here, and check the firewalls between the two of you"
+        advice = ask + ". If that finds no fault, see area 'ports' here, and check the firewalls between the two of you"
         return f"{reason}, but neither of you accepts the other's connections", advice
     if not any(other.connected for other in daemon.peers):
-        return reason, f"{ask}; at least one of you must be able to reach the other"
+        return reason, ask + "; at least one of you must be able to reach the other"
     out_of_reach = [other for other in daemon.peers if not other.connected and not other.linked_with]
     if len(out_of_reach) == 1:
-        advice = "ask its operator to start the daemon, or to run lepton doctor if it is running"
+        advice = Message.of(
+            "ask its operator to start the daemon, or to run {lepton doctor elsewhere} if it is running"
+        )
         return f"{reason}. It seems to be offline or cut off, as no other peer has a link to it", advice
     # From one side of a split, the other side looks the same as machines that are down.
     advice = "ask its operator whether the daemon is running. If it is, check the routes and firewalls between you"
@@ -100,9 +103,11 @@ def _unknown_certificate(snapshot: Snapshot, daemon: DaemonInfo) -> tuple[str, s
     reason = "its certificate is unknown to this member"
     if any(peer.connected for peer in daemon.peers):
         # This member gets new certificates from the ledger, so the address probably leads to another server.
-        return reason, "wait until this member has caught up; if this persists, ask its operator to run lepton doctor"
+        return reason, Message.of(
+            "wait until this member has caught up; if this persists, ask its operator to run {lepton doctor elsewhere}"
+        )
     # After a restore from an old backup, all peers may have renewed their certificates.
-    return reason, f"ask any member for an invite, then run: {snapshot.lepton} network join INVITE"
+    return reason, Message.of("ask any member for an invite, then run: {lepton network join} INVITE")
 
 
 def _conduct(snapshot: Snapshot, peer: PeerInfo) -> Finding:
@@ -133,7 +138,7 @@ def _refused_by_all(snapshot: Snapshot, peers: tuple[PeerInfo, ...]) -> Iterator
             f"no peer is connected, and {len(refusing)} of {len(peers)} refuse this member's certificate: the members "
             "may have revoked its TLS key or removed it, or its backup was older than a key rotation"
         )
-        advice = f"ask another member's operator. If it was revoked: {rotation_advice(snapshot, ('tls',))}"
+        advice = "ask another member's operator. If it was revoked: " + rotation_advice(("tls",))
         advice += ". If the backup was too old, see docs/operations.md#replace-a-member-that-lost-its-keys"
         yield Finding("links", Severity.WARNING, message, advice)
 
@@ -150,8 +155,12 @@ _REFUSAL_ADVICE = {
     "handshake": "a client connected without a member's certificate: harmless, unless a member fails to connect",
     "no-claim": "the client was not a Lepton daemon: harmless",
     "not-a-member": "an unknown organisation or a former member: harmless",
-    "wrong-certificate": "its operator must publish the card with the certificate that it uses: lepton keys present",
-    "wrong-chain": "it has another genesis file: if the network was refounded, see lepton network refound --help",
+    "wrong-certificate": Message.of(
+        "its operator must publish the card with the certificate that it uses: {lepton keys present elsewhere}"
+    ),
+    "wrong-chain": Message.of(
+        "it has another genesis file: if the network was refounded, see {lepton network refound} --help"
+    ),
     "wrong-version": "one of you must upgrade: compare the versions",
     "broke-protocol": "ask its operator which version it runs; if this is deliberate, vote to suspend it",
     "too-slow": "the connection is too slow for the traffic: check the network",

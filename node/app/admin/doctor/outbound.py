@@ -19,7 +19,7 @@ from node.app.text.member_lists import LISTED_MAX
 from node.app.text.units import counted
 from node.base.addresses import is_address
 from node.base.codec import DecodeError
-from node.base.messages import has_code
+from node.base.messages import Message, has_code
 from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.storage import FileError, SqliteReader, StoreError, read_genesis
@@ -168,5 +168,7 @@ def _download(daemon: DaemonInfo, progress: str) -> Finding:
     if any(peer.connected for peer in daemon.peers):
         return Finding("admission", Severity.NOTE, progress, "wait; this member then starts voting by itself")
     failures = [f"{peer.org}: {peer.failure or 'no answer'}" for peer in daemon.peers[:LISTED_MAX]]
-    advice = "allow outbound connections to the members' ports, and ask their operators to run lepton doctor"
+    advice = Message.of(
+        "allow outbound connections to the members' ports, and ask their operators to run {lepton doctor elsewhere}"
+    )
     return Finding("admission", Severity.WARNING, f"{progress} No member is connected. {'; '.join(failures)}", advice)

@@ -8,6 +8,7 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
 from node.app.text.units import counted
+from node.base.messages import Message
 
 ROUNDS_USUAL = 1
 """One extra round is normal when its proposer is offline; more indicate a fault."""
@@ -31,7 +32,7 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
         # The members refuse its connections, so their state is unknown.
         status = OUTSIDE[snapshot.ledger.standing]
         message = f"this organisation is {status}, so it cannot see whether the network is committing blocks"
-        advice = f"to apply, ask a member for an invite, and run: {snapshot.lepton} network join INVITE"
+        advice = Message.of("to apply, ask a member for an invite, and run: {lepton network join} INVITE")
         yield Finding("quorum", Severity.PROBLEM, message, advice)
         return
     if len(present) < consensus.quorum:
@@ -45,7 +46,7 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
         if len(online) >= shortfall:
             advice += "See area 'links'"
         else:
-            advice += f"If they and their backups are lost for good: {snapshot.lepton} network refound --help"
+            advice += Message.of("If they and their backups are lost for good: {lepton network refound} --help")
         yield Finding("quorum", Severity.PROBLEM, message, advice)
     elif daemon.silent_because is not None and snapshot.org in present:
         yield _without_own_vote(consensus, present, missing)
@@ -123,7 +124,7 @@ def _stalled(snapshot: Snapshot, consensus: ConsensusInfo, present: list[str]) -
         {*silent, *waited_for, *(org for org in consensus.members if org not in present)} - {snapshot.org}
     )
     advice = (
-        f"ask the operators of {', '.join(suspects)} to run lepton doctor"
+        Message.of("ask the operators of {suspects} to run {lepton doctor elsewhere}", suspects=", ".join(suspects))
         if suspects
         else "wait: all members are participating and should agree soon"
     )
@@ -169,7 +170,7 @@ def _block_age(snapshot: Snapshot) -> Iterator[Finding]:
             "quorum",
             Severity.PROBLEM,
             message,
-            "check above for missing members; ask the other operators to run lepton doctor",
+            Message.of("check above for missing members; ask the other operators to run {lepton doctor elsewhere}"),
         )
 
 

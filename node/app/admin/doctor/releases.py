@@ -9,6 +9,7 @@ from node.app.admin.daemon_status import PeerInfo
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.text.units import counted
+from node.base.messages import Message
 from node.base.releases import release_numbers
 from node.ledger.protocol import LATEST, RELEASES
 
@@ -50,8 +51,9 @@ def versions(snapshot: Snapshot) -> Iterator[Finding]:
     """The versions of Lepton that this member and its peers run, and whether a new version of CEL is needed soon."""
     for height, version in () if snapshot.ledger is None else snapshot.ledger.cel_coming:
         message = f"from height {height}, contracts require CEL {version}, which is not installed here"
-        advice = (
-            f"at that height stop the daemon, install cel-expr-python {version}, and start it: {snapshot.lepton} run"
+        advice = Message.of(
+            "at that height stop the daemon, install cel-expr-python {version}, and start it: {lepton run}",
+            version=version,
         )
         yield Finding("versions", Severity.WARNING, message, advice)
     if snapshot.daemon is None:
@@ -73,12 +75,12 @@ def versions(snapshot: Snapshot) -> Iterator[Finding]:
 
 
 def _vote_advice(snapshot: Snapshot, has_voted: bool) -> str:
-    vote = f"vote for it: {snapshot.lepton} network upgrade"
+    vote = Message.of("vote for it: {lepton network upgrade}")
     if has_voted:
-        vote = "ask the other members to run: lepton network upgrade"
+        vote = Message.of("ask the other members to run: {lepton network upgrade elsewhere}")
     required = f"Lepton {PROTOCOL_RELEASE} or later"
     if snapshot.daemon is None:
-        return f"once every member runs {required}, {vote}"
+        return f"once every member runs {required}, " + vote
     outdated = [peer.org for peer in _older_than(snapshot.daemon.peers, PROTOCOL_RELEASE)]
     offline = [peer.org for peer in snapshot.daemon.peers if peer.software is None]
     steps = []
@@ -88,7 +90,7 @@ def _vote_advice(snapshot: Snapshot, has_voted: bool) -> str:
         steps.append(f"check that {', '.join(offline)} (offline) will run {required}")
     if not steps:
         return vote
-    return f"{' and '.join(steps)}, because older releases stop voting and training after the upgrade; then {vote}"
+    return f"{' and '.join(steps)}, because older releases stop voting and training after the upgrade; then " + vote
 
 
 def _peers(snapshot: Snapshot) -> tuple[PeerInfo, ...]:

@@ -6,6 +6,7 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import RuleMistake, Snapshot
 from node.app.authoring.files.rules.mistakes import UNKNOWN_MEMBER, mistakes_in
 from node.app.consent.lifecycle.rule_preview import known_members, known_texts
+from node.base.messages import Message
 from node.base.types import Height, OrgId
 from node.ledger.contracts import rules
 from node.ledger.contracts.contract import view
@@ -30,12 +31,11 @@ def probe_rules(state: Readable, org: OrgId) -> Iterator[RuleMistake]:
 
 def mistaken_rules(snapshot: Snapshot) -> Iterator[Finding]:
     """They still decide as written, so they may have granted what they were meant to refuse."""
-    advice = (
-        f"correct the file and run: {snapshot.lepton} contract upgrade FILE; "
-        f"to see what it has granted: {snapshot.lepton} data list"
+    advice = Message.of(
+        "correct the file and run: {lepton contract upgrade} FILE; to see what it has granted: {lepton data list}"
     )
     for mistake in () if snapshot.ledger is None else snapshot.ledger.rule_mistakes:
         if mistake.code == UNKNOWN_MEMBER:
-            yield Finding("rules", Severity.WARNING, mistake.message, f"unless that member has yet to join, {advice}")
+            yield Finding("rules", Severity.WARNING, mistake.message, "unless that member has yet to join, " + advice)
         else:
             yield Finding("rules", Severity.PROBLEM, mistake.message, advice)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
-from node.app.admin.integrity.ledger import repair_advice
+from node.app.admin.integrity.ledger import REPAIR_ADVICE
 from node.base.messages import Message
 
 
@@ -16,14 +16,14 @@ def divergence(snapshot: Snapshot) -> Iterator[Finding]:
             "its ledger.sqlite is wrong, and its peers are not at fault",
             height=snapshot.daemon.diverged_at,
         )
-        yield Finding("ledger", Severity.PROBLEM, message, repair_advice(snapshot.lepton))
+        yield Finding("ledger", Severity.PROBLEM, message, REPAIR_ADVICE)
 
 
 def coverage(snapshot: Snapshot) -> Iterator[Finding]:
     """What the doctor has not verified itself."""
     if snapshot.unfinished:
         message = f"too large to verify completely in a few seconds: {', '.join(snapshot.unfinished)}"
-        yield Finding("storage", Severity.NOTE, message, f"to read everything: {snapshot.lepton} doctor --full")
+        yield Finding("storage", Severity.NOTE, message, Message.of("to read everything: {lepton doctor} --full"))
     if snapshot.is_vault_locked and snapshot.daemon is None:
         message = "the vault's encrypted keys and lists were not verified, because that needs the data key"
-        yield Finding("storage", Severity.NOTE, message, f"to verify them: {snapshot.lepton} data verify")
+        yield Finding("storage", Severity.NOTE, message, Message.of("to verify them: {lepton data verify}"))

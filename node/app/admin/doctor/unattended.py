@@ -17,7 +17,7 @@ def failed_renewal(snapshot: Snapshot) -> Iterator[Finding]:
         "the TLS certificate is due for renewal, which the daemon cannot do: {failure}",
         failure=snapshot.daemon.renewal_failure,
     )
-    yield Finding("keys", Severity.WARNING, message, f"renew it: {snapshot.lepton} keys rotate tls")
+    yield Finding("keys", Severity.WARNING, message, Message.of("renew it: {lepton keys rotate} tls"))
 
 
 def twin(snapshot: Snapshot) -> Iterator[Finding]:
@@ -25,9 +25,9 @@ def twin(snapshot: Snapshot) -> Iterator[Finding]:
     if not snapshot.has_twin:
         return
     message = Message.of("another daemon has voted with this member's key, so this one neither votes nor uses data")
-    advice = (
-        f"stop one of the two for good. If this one stays, run: {snapshot.lepton} recover --twin-stopped. "
-        "If you know of no other, the key was stolen: see docs/members.md#a-key-was-stolen"
+    advice = Message.of(
+        "stop one of the two for good. If this one stays, run: {lepton recover} --twin-stopped. If you know of no "
+        "other, the key was stolen: see docs/members.md#a-key-was-stolen"
     )
     yield Finding("keys", Severity.PROBLEM, message, advice)
 
@@ -45,5 +45,5 @@ def unconfirmed_date(snapshot: Snapshot) -> Iterator[Finding]:
         days=GAP_DAYS_MAX,
         time=iso(ledger.head_time_ms),
     )
-    advice = f"correct the clock. If it is right, confirm today's date: {snapshot.lepton} recover --date YYYY-MM-DD"
+    advice = Message.of("correct the clock. If it is right, confirm today's date: {lepton recover} --date YYYY-MM-DD")
     yield Finding("clocks", Severity.PROBLEM, message, advice)

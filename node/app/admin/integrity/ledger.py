@@ -32,9 +32,9 @@ def ledger_parts(stores: Stores) -> Iterator[Part]:
     yield partial(_verify, stores, SqliteReader.verify_structure)
 
 
-def repair_advice(lepton: str) -> str:
-    """The remedy for a damaged ledger. `lepton` is the command prefix."""
-    return f"stop the daemon, run: {lepton} chain repair, and start it again. Without other members, restore a backup"
+REPAIR_ADVICE = Message.of(
+    "stop the daemon, run: {lepton chain repair}, and start it again. Without other members, restore a backup"
+)
 
 
 def _verify_blocks(heights: range, reader: SqliteReader) -> None:
@@ -53,6 +53,4 @@ def _verify(stores: Stores, verify: Callable[[SqliteReader], None]) -> Iterator[
         with closing(SqliteReader(path, frozen=True)) as reader:
             verify(reader)
     except STATE_ERRORS as error:
-        yield Damage(
-            path, Message.of("{path} is damaged: {error}", path=path, error=error), repair_advice(stores.lepton)
-        )
+        yield Damage(path, Message.of("{path} is damaged: {error}", path=path, error=error), REPAIR_ADVICE)

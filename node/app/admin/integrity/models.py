@@ -55,7 +55,11 @@ def _job_parts(stores: Stores, short_id: str) -> list[Part]:
 def _verify_model(stores: Stores, job: JobView, number: int, digest: Digest) -> Iterator[Damage]:
     path = model_path(stores.folder.models, job.id, number)
     version = f"{path.parent.name}/{job.sums if job.chained else number}"
-    advice = f"run: {stores.lepton} model restore {version}. If no participant has it, {FROM_BACKUP}"
+    advice = Message.of(
+        "run: {lepton model restore} {version}. If no participant has it, {from_backup}",
+        version=version,
+        from_backup=FROM_BACKUP,
+    )
     is_result = job.result is not None and job.result.training_round == number
     try:
         if _sha256(path) != digest:

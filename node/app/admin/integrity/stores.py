@@ -1,6 +1,5 @@
 """What the verifiers read, and what they report."""
 
-import shlex
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -30,11 +29,6 @@ class Stores:
     """The names of the key files that the running daemon will need at its next start. Empty if it is stopped."""
     reads_outside: bool = True
     """Whether to read chunks in local folders outside the member's."""
-
-    @property
-    def lepton(self) -> str:
-        """The command prefix for this member."""
-        return f"lepton --dir {shlex.quote(str(self.folder.root))}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -91,13 +91,20 @@ class _StoredVersion:
         return Places(self.stores.folder.vault).is_inside(version.place)
 
     def _chunks(self, version: Version) -> Chunks:
-        lepton = self.stores.lepton
         if version.received is None:
-            advice = f"if it has replicas, run: {lepton} data restore {version.name} --version {version.number}"
+            advice = Message.of(
+                "if it has replicas, run: {lepton data restore} {name} --version {number}",
+                name=version.name,
+                number=version.number,
+            )
         else:
-            advice = f"run: {lepton} data remove {version.data} --version {version.number}, and fetch it again"
+            advice = Message.of(
+                "run: {lepton data remove} {data} --version {number}, and fetch it again",
+                data=version.data,
+                number=version.number,
+            )
         what = f"version {version.number} of {version.data}"
-        return Chunks(version.place, version.digests, self._record, what, f"{advice}. Otherwise, {FROM_BACKUP}")
+        return Chunks(version.place, version.digests, self._record, what, advice + f". Otherwise, {FROM_BACKUP}")
 
     def _verify_record(self) -> Iterator[Damage]:
         try:
@@ -130,7 +137,7 @@ class _StoredVersion:
                 folder=version.place,
                 record=self._record,
             )
-            yield Damage(Path(version.place), says, f"mount its disk, or {self._chunks(version).advice}")
+            yield Damage(Path(version.place), says, "mount its disk, or " + self._chunks(version).advice)
         elif vault is not None and version.received is None and not any(self._chunks(version).verify(0)):
             vault.files(version)
 

@@ -15,6 +15,7 @@ from node.app.consent.lifecycle.time_reset import end_expired
 from node.app.folder.settings import Folder
 from node.app.text.timestamps import DAY_MS, iso
 from node.base.crypto import verify
+from node.base.messages import Message
 from node.base.ports import NewBase, Signer, Writes
 from node.base.types import (
     Block,
@@ -105,8 +106,11 @@ class Founder:
         with own_ledger(self.folder) as ledger:
             if ledger is None:
                 raise RefoundingRefused(
-                    f"{self.file} does not exist, and this member has no blocks to start it from: let another member "
-                    "start it, or first run lepton chain import"
+                    Message.of(
+                        "{file} does not exist, and this member has no blocks to start it from: let another member "
+                        "start it, or first run {lepton chain import}",
+                        file=self.file,
+                    )
                 )
             # Until the successor has a second block, other founders may still need the file that installed it.
             if (predecessor := predecessor_of(current)) is not None and ledger.height() == predecessor.height + 1:
@@ -247,8 +251,11 @@ class Founder:
                 members = system.quorums(ledger).next
         if self.org not in members.keys and not _has_own_vote(snapshot, keys):
             raise RefoundingRefused(
-                f"this member cannot check {self.file}: its own ledger ends before it joined, and it did not vote for "
-                "the file's block; first import a ledger that you trust with lepton chain import"
+                Message.of(
+                    "this member cannot check {file}: its own ledger ends before it joined, and it did not vote for "
+                    "the file's block; first import a ledger that you trust with {lepton chain import}",
+                    file=self.file,
+                )
             )
         return snapshot
 

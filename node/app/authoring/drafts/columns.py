@@ -289,7 +289,7 @@ def _text(column: DraftColumn, cells: Any, texts_max: int) -> Input:
     non_numeric = pc.sum(wrong).as_py() or 0
     if 2 * non_numeric < column.values:
         advice = Message.of(
-            "fix them with lepton data convert, or declare the column numeric and list them in `missing`"
+            "fix them with {lepton data convert}, or declare the column numeric and list them in `missing`"
         )
         return Input(
             column.name,

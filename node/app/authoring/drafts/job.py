@@ -289,9 +289,8 @@ def _take_target_codes(table: Any, rows: Rows, choice: ReadAs, targets: Sequence
         if not codes[name] and is_checkbox(name, plain(table[name].combine_chunks()), rows.markers.get(name, ())):
             raise JobDraftError(
                 Message.of(
-                    "cannot predict {column}: it looks like a checkbox, but an empty label or event means "
-                    "unknown. If it means no here, fill in the empty cells with lepton data convert (type = "
-                    '"checkbox")',
+                    "cannot predict {column}: it looks like a checkbox, but an empty label or event means unknown. If "
+                    'it means no here, fill in the empty cells with {lepton data convert} (type = "checkbox")',
                     column=name,
                 )
             )

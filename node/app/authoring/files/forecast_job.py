@@ -2,6 +2,7 @@
 
 from typing import Any, Final
 
+from node.base.messages import Message
 from node.learning.spec.history import FALLBACK_SINCE
 from node.learning.spec.recipe import Recipe
 
@@ -19,9 +20,11 @@ def why_series_too_new(recipe: Recipe, protocol: int) -> str:
         subject = "`fold_groups`"
     else:
         return ""
-    return (
-        f"{subject} needs protocol version {FALLBACK_SINCE}, but the network has {protocol}. "
-        "Run `lepton network upgrade`"
+    return Message.of(
+        "{subject} needs protocol version {needed}, but the network has {protocol}. Run `{lepton network upgrade}`",
+        subject=subject,
+        needed=FALLBACK_SINCE,
+        protocol=protocol,
     )
 
 
@@ -36,9 +39,10 @@ def series_for_protocol(recipe: dict[str, Any], protocol: int) -> tuple[dict[str
     older["history"] = {name: value for name, value in history.items() if name not in _NEWER_HISTORY}
     if history.keys().isdisjoint(_NEWER_HISTORY):
         return older, ()
-    note = (
-        f"The network has protocol version {protocol}, so the forecast ignores `fallback`, `minimum` and `maximum`. "
-        "To avoid that, run `lepton network upgrade` and propose it again."
+    note = Message.of(
+        "The network has protocol version {protocol}, so the forecast ignores `fallback`, `minimum` and "
+        "`maximum`. To avoid that, run `{lepton network upgrade}` and propose it again.",
+        protocol=protocol,
     )
     return older, (note,)
 

@@ -9,6 +9,7 @@ from node.app.authoring.files.recipe_size import why_size_too_new
 from node.app.authoring.files.typical_values import why_typical_too_new
 from node.base.codec import encode
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.size import require_size
@@ -59,9 +60,11 @@ class JobProposal:
             return self
         if not self.aggregation.has_scales:
             return replace(self, large_model_bits=None)
-        note = (
-            f"The network has protocol version {protocol}, so this secure job sends 32 bits instead of "
-            f"{self.aggregation.bits}. To avoid that, run `lepton network upgrade` and propose the job again."
+        note = Message.of(
+            "The network has protocol version {protocol}, so this secure job sends 32 bits instead of {bits}. To "
+            "avoid that, run `{lepton network upgrade}` and propose the job again.",
+            protocol=protocol,
+            bits=self.aggregation.bits,
         )
         options = replace(self.options, aggregation=replace(self.aggregation, bits=32))
         return JobProposal(self.terms, options, (*self.notes, note))

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from node.base.messages import Message
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.ledger.contracts.training.types import RECIPE_BYTES_MAX
@@ -30,9 +31,12 @@ def why_size_too_new(recipe: Recipe, protocol: int) -> str:
     """Why some members of a network at this protocol version may be unable to run the recipe; otherwise empty."""
     if protocol >= WIDE_RECIPES_SINCE or _ledger_bytes(canonical_json(recipe.model_dump())) <= _EXPANDED_BYTES_MAX:
         return ""
-    return (
-        f"a job with so many columns needs protocol version {WIDE_RECIPES_SINCE}, and the network has {protocol}. "
-        f"{_ADVICE}, or run `lepton network upgrade`"
+    return Message.of(
+        "a job with so many columns needs protocol version {needed}, and the network has {protocol}. "
+        "{advice}, or run `{lepton network upgrade}`",
+        needed=WIDE_RECIPES_SINCE,
+        protocol=protocol,
+        advice=_ADVICE,
     )
 
 

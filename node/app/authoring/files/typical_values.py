@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from node.base.messages import Message
 from node.learning.spec.columns import TYPICAL_SINCE
 from node.learning.spec.recipe import Recipe
 
@@ -10,9 +11,10 @@ def why_typical_too_new(recipe: Recipe, protocol: int) -> str:
     """Why members may fail to read a recipe's columns, if they may."""
     if protocol >= TYPICAL_SINCE or not any(column.typical for column in recipe.declared_numeric):
         return ""
-    return (
-        f"`typical` needs protocol version {TYPICAL_SINCE}, but the network has {protocol}. "
-        "Run `lepton network upgrade`"
+    return Message.of(
+        "`typical` needs protocol version {needed}, but the network has {protocol}. Run `{lepton network upgrade}`",
+        needed=TYPICAL_SINCE,
+        protocol=protocol,
     )
 
 
@@ -27,9 +29,10 @@ def typical_for_protocol(recipe: dict[str, Any], protocol: int) -> tuple[dict[st
         older["columns"] = [_without_typical(column) for column in recipe["columns"]]
     if older == recipe:
         return recipe, ()
-    note = (
-        f"The network has protocol version {protocol}, so approvals ignore `typical`, and don't notice another unit. "
-        "To avoid that, run `lepton network upgrade` and propose the job again."
+    note = Message.of(
+        "The network has protocol version {protocol}, so approvals ignore `typical`, and don't notice another "
+        "unit. To avoid that, run `{lepton network upgrade}` and propose the job again.",
+        protocol=protocol,
     )
     return older, (note,)
 

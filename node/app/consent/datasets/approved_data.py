@@ -44,6 +44,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.limits import OPEN_BYTES_MAX
 from node.base.machine import memory_file, seal_memory_file
+from node.base.messages import Message
 from node.base.ml.ports import LearnerError
 from node.base.ports import Entropy, StateReader
 from node.base.read_hints import zeroed_counts
@@ -275,9 +276,14 @@ class ApprovedRows:
         permit = journal.last(name)
         own = approval_in(shown, self._org)
         options = None if own is None else find_options(journal, shown.id, own.data)
-        remedy = f"approve the {what} with a data file or data set: lepton {what} approve {shown.id.hex()[:16]}"
+        remedy = Message.of(
+            "approve the {what} with a data file or data set: {command} {id}",
+            what=what,
+            command=Message.command(f"{what} approve"),
+            id=shown.id.hex()[:16],
+        )
         if permit is None or own is None or options is None:
-            raise LearnerError(f"no data is selected for this {what}: {remedy}")
+            raise LearnerError(f"no data is selected for this {what}: " + remedy)
         status = self._gate.status_of(name)
         if refusal := self._gate.why_not(self._gate.use(name, terms_of(shown), output, status=status)):
             raise LearnerError(f"cannot use the data of this {what}: {refusal.value}")

@@ -7,6 +7,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import write_private
 from node.base.codec import decode
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.edge.vault.records import Records
@@ -26,10 +27,14 @@ class LostData:
         """What is wrong."""
         return f"the ledger lists version {self.version} of {self.name}, but the vault lacks it"
 
-    def advice(self, lepton: str = "lepton") -> str:
-        """What to do about it. `lepton` is the command prefix."""
-        restore = f"if it has replicas, run: {lepton} data restore {self.name}"
-        return f"take its files from a backup (see docs/self-check.md), or add it again; {restore}"
+    @property
+    def advice(self) -> str:
+        """What to do about it."""
+        return Message.of(
+            "take its files from a backup (see docs/self-check.md), or add it again; "
+            "if it has replicas, run: {lepton data restore} {name}",
+            name=self.name,
+        )
 
 
 def lost_data(folder: Folder, org: OrgId, state: StateReader) -> Iterator[LostData]:

@@ -329,7 +329,7 @@ class Statuses:
     def _ended_sources(self, data: str, ancestors: tuple[Ancestor, ...]) -> Iterator[str]:
         for ancestor in ancestors:
             if ancestor.grant is not None and (reason := self._why_ended(ancestor.data, ancestor.grant)):
-                yield f"{data} is derived from {ancestor.data}, and {reason}"
+                yield f"{data} is derived from {ancestor.data}, and " + reason
 
     def _why_ended(self, data: str, grant: Digest) -> str:
         if not has_blocks(self.state):

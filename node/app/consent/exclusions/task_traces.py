@@ -68,7 +68,7 @@ def running_notes(traces: Collection[TaskTraces]) -> Iterator[str]:
     for each in (each for each in traces if each.is_running):
         yield Message.of(
             "Task {id} has read excluded persons, and has not ended. To delete its results, run: {lepton task stop} "
-            "{id}, and then: lepton purge {id}",
+            "{id}, and then: {lepton purge} {id}",
             id=each.name,
         )
 
@@ -78,8 +78,8 @@ def result_notes(traces: Collection[TaskTraces]) -> Iterator[str]:
     for each in (each for each in traces if each.results is not None and not each.is_running):
         yield (
             Message.of(
-                "The results of task {id} in {folder} were computed from excluded persons, and may quote "
-                "them. To delete them, run: lepton purge {id}",
+                "The results of task {id} in {folder} were computed from excluded persons, and may quote them. To "
+                "delete them, run: {lepton purge} {id}",
                 id=each.name,
                 folder=each.results,
             )

@@ -20,8 +20,8 @@ State = Literal["active", "unconfirmed", "stopped", "expired", "ended"]
 MALFORMED: Final = (ValueError, LookupError, AssertionError, ArithmeticError, AttributeError, TypeError)
 """What the contracts' readers raise for a forged state, since they assume that the contracts wrote it."""
 UNREADABLE: Final = Message.of(
-    "cannot tell what waits for confirmation, because the ledger is damaged or forged; nothing unconfirmed "
-    "takes effect. Check it with: lepton chain verify"
+    "cannot tell what waits for confirmation, because the ledger is damaged or forged; nothing unconfirmed takes "
+    "effect. Check it with: {lepton chain verify}"
 )
 _LOCAL_BARS: Final = (Kind.MEMBER, Kind.AUTOMATIC, Kind.OMISSION)
 """The ledger never learns of their stops, so it goes on showing them."""

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, write_settings
+from node.base.messages import Message
 from node.base.types import Digest, Genesis, Height
 from node.edge.storage import (
     PRIVATE_MODE,
@@ -56,8 +57,12 @@ class RetiredChain:
         if self.is_retired:
             undo = "; to go back instead, run it with --cancel" if self.successor is None else ""
             raise SettingsError(
-                f"{self._member.root} has retired chain {self._chain.hex()[:NAME_DIGITS]}: finish with "
-                f"lepton network refound FILE{undo}"
+                Message.of(
+                    "{root} has retired chain {chain}: finish with {lepton network refound} FILE{undo}",
+                    root=self._member.root,
+                    chain=self._chain.hex()[:NAME_DIGITS],
+                    undo=undo,
+                )
             )
 
     def retire(self) -> None:
@@ -73,8 +78,11 @@ class RetiredChain:
             raise SettingsError(f"{self._member.root} has not retired its chain, so there is nothing to cancel")
         if self.successor is not None:
             raise SettingsError(
-                f"this member has signed or followed successor {self.successor[:NAME_DIGITS]}, so it cannot go back: "
-                "finish with lepton network refound FILE"
+                Message.of(
+                    "this member has signed or followed successor {successor}, so it cannot go back: finish with "
+                    "{lepton network refound} FILE",
+                    successor=self.successor[:NAME_DIGITS],
+                )
             )
         shutil.rmtree(self.archive.root)
         sync_folder(self._member.retired)

@@ -14,6 +14,7 @@ from node.app.daemon.vote_first import why_held
 from node.app.folder import restores
 from node.app.folder.users import Users
 from node.base.codec import encode
+from node.base.messages import Message
 from node.base.types import Digest
 from node.engine.capability import Capability
 from node.engine.duties import Tell
@@ -56,7 +57,7 @@ class ConsentUpkeep(Capability):
             return
         self.gate.tasks.gate.journal.reconcile(restored_approvals)
         if names := self.users.revoke_all():
-            advice = "lepton user renew NAME --link, or --token"
+            advice = Message.of("{lepton user renew} NAME --link, or --token")
             log.warning("dashboard links voided after a restore, and tokens too", users=names, to_reissue=advice)
 
     async def run(self) -> None:

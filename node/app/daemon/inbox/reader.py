@@ -128,7 +128,7 @@ def _unreadable(kind: str) -> InboxItem:
         facts={"source": kind},
         title="The list of waiting decisions is incomplete",
         page="/",
-        command="lepton doctor",
+        command=Message.command("doctor"),
         operation="member.waiting",
     )
 

@@ -123,7 +123,7 @@ def _motions(context: Context) -> Iterator[InboxItem]:
             facts={"by": motion["opener"], "motion": motion_text(motion)},
             title=_NETWORK_CHANGE,
             page="/members#motions",
-            command="lepton network motions",
+            command=Message.command("network motions"),
             operation="network.support",
         )
 
@@ -138,7 +138,7 @@ def _applicants(context: Context) -> Iterator[InboxItem]:
             facts={"org": applicant.card.body.org},
             title=_NETWORK_CHANGE,
             page="/members#applicants",
-            command="lepton network applicants",
+            command=Message.command("network applicants"),
             operation="network.admit",
         )
 
@@ -151,7 +151,7 @@ def _held_results(context: Context) -> Iterator[InboxItem]:
             facts={"task": task[:8]},
             title="A task's result waits for your decision",
             page="/resources#held",
-            command=f"lepton task review {task[:8]}",
+            command=Message.of("{lepton task review} {task}", task=task[:8]),
             operation="tasks.review",
         )
 

@@ -242,7 +242,7 @@ class Approvals:
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes, why the job is paused or has failed, and what speaks against approving it."""
-        return (*self._data_notes(job), *pause_notes(job), *leave_notes(job))
+        return (*self._data_notes(job), *pause_notes(job, self._org), *leave_notes(job))
 
     def _data_notes(self, job: JobView) -> tuple[str, ...]:
         approved = next((approval.data for approval in job.approvals if approval.org == self._org), None)

@@ -216,7 +216,7 @@ class Admission(Capability):
             return Message.note(
                 "admission-no-inviter",
                 "Waiting for admission. Your code is {code}. The inviting member doesn't answer. If the others have "
-                "no motion for you, ask one of them for an invite, and run: lepton network join INVITE",
+                "no motion for you, ask one of them for an invite, and run: {lepton network join} INVITE",
                 code=code,
             )
         return Message.note("admission-waiting", "Waiting for admission. Your code is {code}.", code=code)
@@ -234,7 +234,7 @@ class Admission(Capability):
         return Message.note(
             "download-checkpoint",
             "Downloading the ledger: block {height} of {goal}. If this doesn't advance, ask another member for an "
-            "invite, and run: lepton network join INVITE",
+            "invite, and run: {lepton network join} INVITE",
             height=self._store.chain.height(),
             goal=checkpoint.height,
         )

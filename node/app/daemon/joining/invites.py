@@ -14,6 +14,7 @@ from node.app.text.timestamps import DAY_MS
 from node.base.addresses import is_address
 from node.base.codec import DecodeError, decode, encode
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.base.types import CardBody, Digest, OrgId, PublicKey
 
 PREFIX = "lepton-"
@@ -52,7 +53,12 @@ def parse_invite(text: str, now_ms: int) -> Invite:
     """Parse an invite. Raises `InviteError` if it is malformed or has expired."""
     line = "".join(text.split())
     if not line.startswith(PREFIX) or len(line) > CHARACTERS_MAX:
-        raise InviteError(f"not a valid invite: invites start with {PREFIX} and come from lepton network invite")
+        raise InviteError(
+            Message.of(
+                "not a valid invite: invites start with {prefix} and come from {lepton network invite elsewhere}",
+                prefix=PREFIX,
+            )
+        )
     try:
         raw = base64.urlsafe_b64decode(line.removeprefix(PREFIX) + "=" * (-(len(line) - len(PREFIX)) % 4))
         invite = decode(Invite, raw[_CHECKSUM_BYTES:])

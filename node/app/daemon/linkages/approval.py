@@ -125,7 +125,7 @@ class LinkageApprovals:
         terms = parse_terms(self.org, proposal)
         if terms.partner not in members_at_head(self.state).keys:
             raise OperatorRefusal(
-                Message.of("{org} is not a member; to list them: lepton network members", org=terms.partner)
+                Message.of("{org} is not a member; to list them: {lepton network members}", org=terms.partner)
             )
         return terms
 

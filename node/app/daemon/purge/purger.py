@@ -158,7 +158,7 @@ class Purger(Capability):
         if tasks.is_active(book, id_):
             raise OperatorRefusal(
                 Message.of(
-                    "task {id} has not ended. Wait for that, or have its owner run: {lepton task stop} {id}",
+                    "task {id} has not ended. Wait for that, or have its owner run: {lepton task stop elsewhere} {id}",
                     id=id_.hex()[:12],
                 )
             )

@@ -137,8 +137,8 @@ def _study_scope(shown: Shown, study: StudyView, now_ms: int) -> Scope:
         # The terms name the earlier version, so forged ones could add a study that nobody has asked to purge.
         raise OperatorRefusal(
             Message.of(
-                "the ledger's terms of study {id} or of an earlier version differ from those that this "
-                "member has approved, so nothing was deleted. Run: lepton doctor",
+                "the ledger's terms of study {id} or of an earlier version differ from those that this member has "
+                "approved, so nothing was deleted. Run: {lepton doctor}",
                 id=_short(study.id),
             )
         )

@@ -145,8 +145,8 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
         raise OperatorRefusal(
             Message.error(
                 "budget-overdrawn",
-                "the job needs {needs}, which would overdraw {total}: jobs and queries have spent ε = {spent:g}, "
-                "and {remaining}. {advice}. Or {action}: lepton privacy budget {name} --epsilon {enough:g}",
+                "the job needs {needs}, which would overdraw {total}: jobs and queries have spent ε = {spent:g}, and "
+                "{remaining}. {advice}. Or {action}: {lepton privacy budget} {name} --epsilon {enough:g}",
                 needs=needs,
                 total=total,
                 spent=epsilon_of(budget.limit - remaining, delta),

@@ -4,6 +4,7 @@ from dataclasses import asdict
 from itertools import islice
 from typing import Any
 
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.edge.rpc import LISTED_MAX, OperatorRefusal
@@ -36,7 +37,11 @@ def read_schema(state: StateReader, schema: str) -> dict[str, Any]:
     version = schemas.newest(entries, schema) if schema.count("/") == 1 else schemas.schema(entries, schema)
     if version is None:
         raise OperatorRefusal(
-            f"there is no schema {schema!r}; write owner/name or owner/name/version. To list them: lepton schema list"
+            Message.of(
+                "there is no schema {schema!r}; write owner/name or owner/name/version. To list them: "
+                "{lepton schema list}",
+                schema=schema,
+            )
         )
     return {
         "schema": version.reference,

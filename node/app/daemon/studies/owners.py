@@ -77,7 +77,7 @@ class OwnerConsent:
                     "stops-other-study",
                     "this study is exclusive, so after its first query your daemon stops answering study {study} "
                     "({name}), which has the same table. To prevent that, each of {owners} must run "
-                    "`{lepton study allow-without-me} {id}`, or an amendment must set exclusive = false",
+                    "`{lepton study allow-without-me elsewhere} {id}`, or an amendment must set exclusive = false",
                     study=other.id.hex()[:8],
                     name=other.terms.name,
                     owners=", ".join(exposed),

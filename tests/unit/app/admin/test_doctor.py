@@ -124,9 +124,9 @@ def test_an_old_bubblewrap_is_no_reason_to_go_without_a_sandbox(failure, suggest
 
 
 def test_what_to_type_names_the_members_folder():
-    seen = replace(HEALTHY, daemon=None, listen_port=CLOSED, lepton="lepton --dir north")
+    seen = replace(HEALTHY, daemon=None, listen_port=CLOSED)
 
-    assert "start it: lepton --dir north run" in {found.advice for found in examine(seen)}
+    assert "start it: lepton run" in {found.advice for found in examine(seen)}
 
 
 def test_disk_growth_is_not_forecast_from_the_first_blocks():
