@@ -1,4 +1,4 @@
-"""The limits on the files that users give to Lepton. docs/limits.md and docs/internals/file-limits.md list them."""
+"""The limits on the files that users give to Lepton. docs/internals/file-limits.md says where they are listed."""
 
 from dataclasses import dataclass
 from typing import Final

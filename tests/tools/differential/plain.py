@@ -1,6 +1,6 @@
 """Trains and evaluates a generated program with plain PyTorch. It uses none of Lepton's code.
 
-Each departure from the usual loop is in the table of docs/internals/programs.md.
+Each departure from the usual loop is in the table of docs/reference/topics/programs.md.
 """
 
 import copy
