@@ -133,9 +133,7 @@ def careful_area(recipe_json: bytes, parts: Parts) -> float:
     recipe = JobSpec.parse(recipe_json).recipe
     rows = {org: read_rows(recipe, files[0], labelled=True) for org, files in parts.items()}
     plan = prepare(recipe, combine(recipe, {org: statistics_of(recipe, own) for org, own in rows.items()}))
-    model = LogisticRegressionCV(
-        alphas=10, l1_ratios=(0.0,), use_legacy_attributes=False, max_iter=2000, scoring="roc_auc", cv=5
-    )
+    model = LogisticRegressionCV(alphas=10, l1_ratios=(0.0,), max_iter=2000, scoring="roc_auc", cv=5)
     model.fit(
         np.concatenate([features_of(plan, own) for own in rows.values()]),
         np.concatenate([own.labels for own in rows.values()]),
