@@ -15,6 +15,7 @@ from node.core.scheduling.scheduler import QUERIES_AT_ONCE_MAX
 from node.edge.rpc import OperatorRefusal
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
+from node.testing.cluster import AheadClock
 from tests.tools.approvals import pending_at
 from tests.tools.proposals import proposal
 from tests.tools.study_cluster import ANALYST, COUNT, WAIT_S, rows_of, study_cluster
@@ -103,6 +104,19 @@ async def test_each_member_refuses_what_a_client_should_not_have_asked():
 
             assert (summary["state"], net.job(query).approvals) == ("refused", ()), changes
             assert reason in summary["reason"]
+
+
+@pytest.mark.tier("release")
+async def test_an_analyst_whose_clock_is_ahead_does_not_cancel_its_query():
+    async with study_cluster() as net:
+        await net.start()
+        wrong_clock = AheadClock()
+        wrong_clock.ahead_ms = 6 * QUERY_WAIT_MS
+        net.calls(ANALYST).agent._clock = wrong_clock
+
+        summary = await net.ended(await net.ask())
+
+        assert (summary["state"], summary["reason"]) == ("done", "")
 
 
 async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():

@@ -29,7 +29,7 @@ from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import WHY_CHARACTERS_MAX, view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import EndQuery, JobView, Refuse
-from node.ledger.system import later_ms
+from node.ledger.system import head, later_ms
 
 CHECK_S: Final = 1.0
 """How often deadlines are checked while there are open queries or workers."""
@@ -75,9 +75,11 @@ class QueryAgent(Capability):
         self._record_results = record_results
         self._wake = asyncio.Event()
         self._loading: dict[Digest, asyncio.Task[None]] = {}
+        self._block_mono_ms = clock.now().mono_ms
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Wake up if a study has changed, which includes a new query."""
+        self._block_mono_ms = self._clock.now().mono_ms
         if writes is None or studies.changed_studies(writes):
             self._wake.set()
 
@@ -134,18 +136,24 @@ class QueryAgent(Capability):
         return None if refusal is None else refusal.value
 
     async def _answer(self, study: StudyView, query: JobView, group: asyncio.TaskGroup) -> None:
-        now_ms = self._now_ms()
-        # People need more than ten minutes. They have until the study expires.
-        ends_ms = study.terms.expires_ms if is_unlisted(study, query) else 0
-        if query.expires_ms is not None and now_ms >= max(query.expires_ms, ends_ms) + CLOCK_MARGIN_MS:
+        if self._is_overdue(study, query):
             await self._submit(training.CONTRACT, "end-query", encode(EndQuery(query.id)))
         elif is_awaited(query, self._org):
             if needs_person(study, query, self._org):
-                why = why_invalid(self._state, study, query, now_ms) or self._why_unpermitted(study, query)
+                why = why_invalid(self._state, study, query, self._now_ms()) or self._why_unpermitted(study, query)
             elif (why := await self.why_refused(study, query)) is None:
                 why = await self._approve(study, query, group)
             if why is not None:
                 await self._refuse(query, why)
+
+    def _is_overdue(self, study: StudyView, query: JobView) -> bool:
+        now_ms = self._now_ms()
+        if query.analyst == self._org:
+            # The ledger takes the analyst's call at any time, so a clock that is ahead would cancel the query.
+            now_ms = head(self._state).time_ms + self._clock.now().mono_ms - self._block_mono_ms
+        # People need more than ten minutes. They have until the study expires.
+        ends_ms = study.terms.expires_ms if is_unlisted(study, query) else 0
+        return query.expires_ms is not None and now_ms >= max(query.expires_ms, ends_ms) + CLOCK_MARGIN_MS
 
     async def _approve(self, study: StudyView, query: JobView, group: asyncio.TaskGroup) -> str | None:
         """Returns why this member cannot approve after all; None if it has."""
