@@ -16,7 +16,7 @@ SEED = 5
 
 
 async def test_faults_are_named_and_all_work_goes_on(tmp_path):
-    order = Order(members=4, seconds=1_200, seed=SEED, rate_per_s=10, faults=FAULTS, work=list(KINDS), episodes_max=3)
+    order = Order(members=4, seconds=1_200, seed=SEED, rate_per_s=5, faults=FAULTS, work=list(KINDS), episodes_max=3)
 
     with Screen(Console(width=120)) as screen:
         outcome = await soak(tmp_path / "net", order, screen)

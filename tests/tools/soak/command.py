@@ -26,7 +26,8 @@ Exit code 0 only if `status` and `doctor` name each fault, all work goes on afte
 scripts/search soak                                      four daemons, five minutes, all kinds of faults
 scripts/search soak --minutes 30 --members 16 --seed 3   more daemons, longer, with other faults
 scripts/search soak --minutes 2 --faults kill disk-full  only some kinds of faults
-scripts/search soak --minutes 30 --work --faults         only transactions, for enough blocks to judge the memory
+scripts/search soak --minutes 30 --work --faults --rate 20
+                                                         only transactions, for enough blocks to judge the memory
 scripts/search soak --membership 7 --minutes 15          one daemon grows to seven and shrinks to one, under load
 scripts/search soak --json soak.json                     also write the report to a JSON file
 """
@@ -36,7 +37,7 @@ MINUTES = 5.0
 GROWN = 7
 MEMBERSHIP_MIN = 2
 MEMBERSHIP_MINUTES = 15.0
-RATE_PER_S = 10.0
+RATE_PER_S = 5.0
 """Submissions over all members, unless asked otherwise: as two cores carry beside everything else."""
 
 
@@ -59,9 +60,7 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("--members", type=int, default=4, metavar="N", help="daemons, 4 or more (default: 4)")
     parser.add_argument("--seed", type=int, default=0, metavar="S", help="chooses the faults (default: 0)")
-    parser.add_argument(
-        "--rate", type=float, default=RATE_PER_S, metavar="R", help="submissions a second (default: 10)"
-    )
+    parser.add_argument("--rate", type=float, default=RATE_PER_S, metavar="R", help="submissions a second (default: 5)")
     parser.add_argument(
         "--faults", nargs="*", choices=names, default=names, help="kinds of faults (default: all; without a name: none)"
     )

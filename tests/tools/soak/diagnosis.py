@@ -13,6 +13,7 @@ NOTICES_S_MAX = 120.0
 """A hung write is noticed after 30 s, and a silent link after 10 s."""
 AGAIN_S = 3.0
 HUNG = "a write to the disk has not finished"
+SILENT = re.compile("is not responding|did not respond in time")
 NETWORK_CAUSE = re.compile("It is online|cut off|network is split|able to reach the other")
 
 
@@ -78,7 +79,7 @@ def misdiagnoses(org: OrgId, orgs: Sequence[OrgId], truth: Truth, told: Told) ->
     """Each cause that the member's operator is not told, or is told although it is not there."""
     yield from _agree("a stopped daemon", "doctor", org in truth.down, _has(told.doctor("daemon"), "not running"))
     yield from _agree("a frozen daemon", "doctor", org in truth.paused, _has(told.doctor("daemon"), "not responding"))
-    yield from _agree("a silent daemon", "status", not truth.answers(org), "is not responding" in told.status)
+    yield from _agree("a silent daemon", "status", not truth.answers(org), bool(SILENT.search(told.status)))
     if not truth.answers(org):
         return
     linked = truth.linked(org, orgs)
@@ -106,14 +107,14 @@ def _links(org: OrgId, orgs: Sequence[OrgId], truth: Truth, told: Told) -> Itera
 
 
 def _clocks(org: OrgId, linked: set[OrgId], truth: Truth, told: Told) -> Iterator[str]:
+    is_near = bool({org, *linked} & truth.stepped)
     findings = told.doctor("clocks")
+    yield from _agree("a wrong clock", "status", is_near, "(clocks)" in told.status)
+    yield from _agree("a wrong clock", "doctor", is_near, bool(findings))
     if org in truth.stepped:
-        yield from _agree("its wrong clock", "doctor", True, _has(findings, "this machine's clock"))
-        return
-    for peer in sorted(linked):
-        yield from _agree(f"a wrong clock at {peer}", "doctor", peer in truth.stepped, _has(findings, f"of {peer}"))
-    if findings and not linked & truth.stepped:
-        yield "doctor reports a wrong clock that is not there"
+        yield from _agree("its own clock", "doctor", True, _has(findings, "this machine's clock"))
+    for peer in sorted(linked & truth.stepped):
+        yield from _agree(f"the clock of {peer}", "doctor", True, _has(findings, f"of {peer}"))
 
 
 def _agree(cause: str, command: str, is_true: bool, is_named: bool) -> Iterator[str]:

@@ -98,7 +98,7 @@ class Load:
     def _next(self, org: OrgId) -> bytes:
         """A registration that nobody made before, also not before the daemon was killed."""
         self._numbers[org] += 1
-        name = f"soak-{self.seed}-{self._numbers[org]}"
+        name = f"soak-{self.seed}-{org}-{self._numbers[org]}"
         return encode(Register(name, Digest(digest("soak", name.encode()))))
 
 

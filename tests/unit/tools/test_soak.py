@@ -77,11 +77,15 @@ def unconnected(why):
         (Truth(), told(), []),
         (Truth(hung={"m1"}), told(), ["status does not name its hung disk", "doctor does not name its hung disk"]),
         (Truth(hung={"m2"}), told(), ["doctor does not name the stuck member m2"]),
-        (Truth(stepped={"m1"}), told(), ["doctor does not name its wrong clock"]),
+        (
+            Truth(stepped={"m1"}),
+            told("warning (clocks)", clocks=["the clock of m2"]),
+            ["doctor does not name its own clock"],
+        ),
         (
             Truth(),
             told(clocks=["the clock of m2 is 300,000 ms ahead"]),
-            ["doctor reports a wrong clock at m2 that is not there", "doctor reports a wrong clock that is not there"],
+            ["doctor reports a wrong clock that is not there"],
         ),
         (SPLIT, told(HALTED, quorum=NO_QUORUM, links=unconnected("it is down or the network is split")), []),
         (
