@@ -343,11 +343,12 @@ def _require_declared_codes(query: Query, plan: Plan) -> None:
         codes = [code for code in plan.columns[name].missing if as_number(code) is not None]
         if codes:
             raise InvalidArgument(
-                Message.of(
-                    "column {column} has {code}, which looks like a missing-value code. If it is, rehearse with "
+                Message.error(
+                    "missing-code-undecided",
+                    "column {column} has {value}, which looks like a missing-value code. If it is, rehearse with "
                     "{missing}. If not, rehearse with {real}",
                     column=name,
-                    code=codes[0],
+                    value=codes[0],
                     missing=remedy("missing", name, codes[0]),
                     real=remedy("real", name, codes[0]),
                 )

@@ -27,7 +27,7 @@ def mask_findings(job: JobView) -> tuple[str, ...]:
     finding = Message.finding(
         "updates-unmasked",
         "this job has {count} participants but no secure aggregation, so the others would see parts of your updates, "
-        "which can reveal rows. Ask {proposer} to propose it with secure = true",
+        "which can reveal rows. To add masks, {proposer} must propose it again with secure = true",
         count=count,
         proposer=job.proposer,
     )

@@ -265,4 +265,3 @@ class Snapshot:
     """The areas of the stores that were not read to their end."""
     is_vault_locked: bool = False
     """Whether there is a vault, whose key was not at hand."""
-    """The version of this command. A daemon that was started before an upgrade runs an older one."""
