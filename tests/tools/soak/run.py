@@ -11,6 +11,7 @@ from pathlib import Path
 from node.app.folder.settings import read_settings
 from node.app.practice.processes import ProcessCluster
 from node.base.types import OrgId
+from node.engine.exchange.requests import EARLY_WAIT_MS
 from tests.tools.soak import checks
 from tests.tools.soak.checks import Check
 from tests.tools.soak.faults import Faults
@@ -27,8 +28,8 @@ QUIET_S = 2.0
 """After the last link came up: what a start needed is given back by then."""
 LINKED_S_MAX = 180.0
 SETTLE_S_MAX = 120.0
-RELEASED_S_MAX = 30.0
-"""For what the last fault left behind to time out."""
+RELEASED_S_MAX = 30.0 + 2 * EARLY_WAIT_MS / 1_000
+"""For what the last fault left behind to time out, and the requests for a round that the stopped job never had."""
 POLL_S = 0.5
 
 
