@@ -68,7 +68,9 @@ async def start(cluster):
     await cluster.until_height(outcome.height)
     for member in cluster.running:
         async with Member(member.folder.root) as client:
-            await client.jobs.approve(outcome.id, Path(shutil.copy(f"{member.org}.csv", member.folder.root)))
+            data = Path(shutil.copy(f"{member.org}.csv", member.folder.root))
+            # A test gives bob twice the costs of ada, who drafts the job.
+            await client.jobs.approve(outcome.id, data, accept=["out-of-range:cost"])
     return outcome.id
 
 async def use(lines):
