@@ -13,7 +13,7 @@ from node.base.messages import Message
 from node.base.releases import release_numbers
 from node.ledger.protocol import LATEST, RELEASES
 
-SECURITY_RELEASE = "0.8.0"
+SECURITY_RELEASE = "0.9.0"
 """The latest release with security fixes."""
 PROTOCOL_RELEASE = RELEASES[LATEST]
 """The first release that supports the latest protocol version."""

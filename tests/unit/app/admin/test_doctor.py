@@ -496,7 +496,7 @@ def test_an_unrecognized_peer_version_counts_as_vulnerable_and_is_not_quoted(sof
     findings = [found for found in examine(peers(bob={"software": software})) if found.area == "versions"]
 
     assert [(found.severity, found.says) for found in findings] == [
-        (W, "peers without the security fixes of 0.8.0: bob (unrecognized version)")
+        (W, "peers without the security fixes of 0.9.0: bob (unrecognized version)")
     ]
 
 
