@@ -119,7 +119,7 @@ async def test_queries_name_the_version_on_which_a_study_resumed_and_who_accepte
         assert "paused" in refusal["details"]
         report = json.loads(await audit(owner, "--data", "rows", "--json"))
         (refused,) = (row for row in report["transactions"] if row["call"] == "training.refuse")
-        assert f"query {paused.hex()[:12]}" in _transaction_row(refused)[4]
+        assert f"query {paused.hex()[:12]}" in _transaction_row(refused, report["data"])[4]
         assert (report["access"][0]["purpose"], _access_row(report["access"][0])[3]) == ("", "(own data, no grant)")
 
 
