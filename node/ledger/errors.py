@@ -50,7 +50,7 @@ class ChainBroken(LedgerError):
 
     def __init__(self, height: int, reason: str) -> None:
         """`reason` says what is wrong at `height`."""
-        super().__init__(f"height {height}: {reason}")
+        super().__init__(f"height {height}: " + reason)  # Keeps the commands that `reason` marks.
         self.height = height
         self.reason = reason
 

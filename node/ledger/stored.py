@@ -99,7 +99,7 @@ def check_rows(
                 first = min(row[0] for row in (actual, wanted) if row is not None)
                 raise ChainBroken(height, f"the {name} does not match the blocks, starting at key {_format_key(first)}")
     except OSError as error:
-        raise ChainBroken(height, f"the {name} cannot be read: {error}") from error
+        raise ChainBroken(height, f"the {name} cannot be read: " + str(error)) from error
 
 
 def read_stored[T](height: int, read: Callable[[], T]) -> T:

@@ -334,4 +334,4 @@ def training(snapshot: Snapshot) -> Iterator[Finding]:
         advice = Message.of(
             "fix the cause so that it can rejoin, or leave the job: {lepton job leave} {job}", job=job[:16]
         )
-        yield Finding("training", Severity.PROBLEM, f"this member cannot train in job {job[:16]}: {reason}", advice)
+        yield Finding("training", Severity.PROBLEM, f"this member cannot train in job {job[:16]}: " + reason, advice)

@@ -146,13 +146,14 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
             Message.error(
                 "budget-overdrawn",
                 "the job needs {needs}, which would overdraw {total}: jobs and queries have spent ε = {spent:g}, and "
-                "{remaining}. {advice}. Or {action}: {lepton privacy budget} {name} --epsilon {enough:g}",
+                "{remaining}. {advice}. Or {action}: {command} {name} --epsilon {enough:g}",
                 needs=needs,
                 total=total,
                 spent=epsilon_of(budget.limit - remaining, delta),
                 remaining=further_jobs(largest_epsilon(remaining, delta)),
                 advice=_propose_again(job, org, Message.of("a smaller epsilon")),
                 action=action,
+                command=Message.command("privacy budget" if owner == org else "privacy budget elsewhere"),
                 name=name,
                 enough=enough,
             )
