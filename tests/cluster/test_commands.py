@@ -394,7 +394,7 @@ def test_from_rows_to_a_model_without_writing_a_column(pair):
 
     assert tried["held_out"]["auc"] > 0.9
     assert tried["leaves"]["categories"] == {"sex": ["f", "m"]}
-    assert " data remove patients-" in approved.stderr
+    assert f"lepton --dir {pair.folder('east')} data remove patients-" in approved.stderr
     assert any(line.startswith("Training finished. Model SHA-256: ") for line in watched.splitlines())
     assert after["recipe"]["start"]["sha256"] == before["model"]
     assert (after["rounds"], after["patience"], before["rounds"]) == (3, 10, 1)
@@ -452,7 +452,7 @@ def test_a_program_of_another_member_is_read_and_allowed_before_it_runs(pair):
     pair.lepton("east", "program", "allow", job[:12])
 
     assert tried["leaves"]["update_values"] > 100
-    assert f" program allow {job[:16]}" in refused
+    assert f"lepton program allow {job[:16]}" in refused
     assert "# Mine." in shown
     (allowed,) = pair.json("east", "program", "list")["allowed"]
     assert pair.json("east", "program", "show", job[:12])["digest"] == allowed

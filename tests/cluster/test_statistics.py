@@ -149,7 +149,7 @@ def test_a_regression_survives_a_killed_daemon_and_its_saved_page_verifies(net, 
             # Ctrl-C leaves the query running, and says how to get its result.
             assert "is waiting for" in next(line for line in command.stderr if "no connection to west." in line)
             command.send_signal(signal.SIGINT)
-            assert f" stats show {query['id'][:8]}" in command.stderr.read()
+            assert f"lepton --dir {net.site.folder(ANALYST)} stats show {query['id'][:8]}" in command.stderr.read()
         finally:
             command.kill()
             if net.site.pid("west") is None:

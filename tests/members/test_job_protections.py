@@ -74,9 +74,9 @@ async def test_the_views_name_the_unit_as_text_and_count_persons(tmp_path, capsy
 
         job_page, data_page = [(await browser.open(path))[2] for path in (f"/jobs/{proposed.id}", "/data")]
         chinese = (await browser.open(f"/jobs/{proposed.id}", **{"Accept-Language": "zh"}))[2]
-        print_job(job := await member.jobs.get(proposed.id))
+        print_job(job := await member.jobs.get(proposed.id), "m1")
         printed = capsys.readouterr().out
-        print_job(job | {"recipe": job["recipe"] | {"held_out": True}})
+        print_job(job | {"recipe": job["recipe"] | {"held_out": True}}, "m1")
 
     assert "<dt>Training persons</dt><dd>77</dd>" in job_page
     for page in (job_page, data_page, chinese):
@@ -108,7 +108,7 @@ async def test_an_unsupported_recipe_is_shown_but_cannot_be_approved(tmp_path, c
 
         (listed,) = await member.jobs.list()
         job = await member.jobs.get(listed["id"])
-        print_job(job)
+        print_job(job, "m1")
         print_metrics(job)
 
         assert job["recipe"] == recipe

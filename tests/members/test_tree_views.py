@@ -51,7 +51,7 @@ async def test_every_view_counts_boosting_rounds_and_has_one_model(tmp_path, cap
         ):
             id_ = await start_tree_job(cluster, tmp_path / "job.json", ["m1"])
             job, status = await _watch_until_ended(client, id_)
-            print_job(job)
+            print_job(job, "m1")
             print_losses(job, job["boosting"])
             (model,) = await client.models.list(id_)
             paths = (f"/jobs/{id_}", "/jobs", f"/jobs/compare?job={id_}", "/jobs/models", "/")

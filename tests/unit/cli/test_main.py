@@ -197,7 +197,9 @@ def test_with_json_an_error_is_a_document_as_well(tmp_path, words):
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
 
     assert done.returncode != 0
-    assert done.stderr == f"lepton: {json.loads(done.stdout)['error']}\n"
+    error = json.loads(done.stdout)["error"]
+    assert "--dir nobody" not in error
+    assert done.stderr == f"lepton: {error.replace('lepton init', 'lepton --dir nobody init')}\n"
 
 
 @pytest.mark.tier("release")

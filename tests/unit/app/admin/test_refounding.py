@@ -511,7 +511,7 @@ def test_a_key_reset_asks_in_a_folder_that_has_a_vote_log(net):
 
     declined = CliRunner().invoke(lepton, words, input="n\n")
 
-    assert ("lepton keys rotate" in declined.output, net.card("ada")) == (True, card)
+    assert (f"lepton --dir {net.root / 'ada'} keys rotate" in declined.output, net.card("ada")) == (True, card)
     assert "Card 2 of ada" in run(net.root / "ada", *words[2:], "--yes")
 
 
