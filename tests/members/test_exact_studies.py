@@ -253,5 +253,6 @@ async def test_the_dashboard_explains_an_exact_study_and_asks_for_acceptance():
 
         assert 'name="accept_exact" value="yes" required' in page
         assert all(risk in text for risk in EXACT_RISKS for text in (page, prompt))
-        assert (status, "accept-exact" in refusal) == (422, True)
+        assert (status, 'name="accept[]" value="study-is-exact"' in refusal) == (422, True)
+        assert "--accept" not in refusal
         assert net.read("m1", "study", study=fields["study"])["state"] == "active"
