@@ -168,9 +168,9 @@ def main() -> None:
             message += f"; {advice}"
         _fail(message, error_code(error))
     except ImportError as error:
-        if (message := explain_import(error)) is None:
+        if (explanation := explain_import(error)) is None:
             raise
-        _fail(message, "import-error")
+        _fail(explanation, "import-error")
     except UnicodeEncodeError as error:
         # Python accepts arguments in any encoding, because they may be file names, and fails only when it writes them.
         quoted = ascii(error.object[max(0, error.start - 20) : error.end + 20])
