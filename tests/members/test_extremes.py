@@ -126,7 +126,7 @@ def read_everything(member):
 
 
 @pytest.mark.parametrize(
-    ("version", "waves"), [in_release(protocol.FIRST, 3), in_release(protocol.LATEST, 3), (protocol.LATEST, 1)]
+    ("version", "waves"), [in_release(protocol.OLDEST_WORKING, 3), in_release(protocol.LATEST, 3), (protocol.LATEST, 1)]
 )
 @pytest.mark.parametrize("seed", range(int(os.environ.get("EXTREME_SEEDS", "1"))))
 async def test_extreme_transactions_cause_no_unexpected_error(seed, version, waves):
@@ -139,11 +139,33 @@ async def test_extreme_transactions_cause_no_unexpected_error(seed, version, wav
             finally:
                 print(*extreme.sent, sep="\n")
 
-    assert [log for log in logs if "exc_info" in log or "Traceback" in log.get("note", "")] == []
+    assert unexpected_errors(logs) == []
     assert extreme.faults == [] or version < protocol.LATEST
     assert {sent.partition(".")[0] for sent in extreme.sent} == set(CONTRACTS)
-    propose = "propose-with-leaves" if version == protocol.FIRST else "propose-job"
-    assert {("tasks", "judge"), ("training", propose), ("sharing", "register")} <= {key[:2] for key in extreme.tried}
+    deep_calls = {("tasks", "judge"), ("training", "propose-job"), ("sharing", "register")}
+    assert deep_calls <= {key[:2] for key in extreme.tried}
+
+
+@pytest.mark.tier("release")
+async def test_extreme_transactions_cause_no_unexpected_error_before_the_vote():
+    """The members do no joint work, but follow a ledger that accepts its transactions."""
+    with capture_logs() as logs:
+        async with Cluster([*HONEST, EXTREME], network="memory", protocol=protocol.FIRST) as cluster:
+            extreme = ExtremeMember(cluster[EXTREME], list(cluster.members), random.Random(0))
+            work = Workload(cluster, extreme)
+            await work.lend("bob", EXTREME)
+            await work.run_task(EXTREME)
+            for _ in range(3):
+                await extreme.probe(skip=["membership.leave"])
+                await work.settle()
+            await assert_members_work(work)
+
+    assert unexpected_errors(logs) == []
+    assert {sent.partition(".")[0] for sent in extreme.sent} == set(CONTRACTS)
+
+
+def unexpected_errors(logs):
+    return [log for log in logs if "exc_info" in log or "Traceback" in log.get("note", "")]
 
 
 async def disturb(cluster, extreme, waves):
@@ -175,7 +197,11 @@ async def disturb(cluster, extreme, waves):
     await work.train(EXTREME)
     await extreme.probe(skip=endings[-1:])
     await work.settle()
+    await assert_members_work(work)
 
+
+async def assert_members_work(work):
+    cluster = work.cluster
     await cluster.kill("bob")
     await cluster.restart("bob")
     await work.call("bob", "resources", "offer", resources.Offer(resources.Amount(), resources.Amount(), HOUR_MS))
