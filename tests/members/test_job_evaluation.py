@@ -299,6 +299,7 @@ async def test_trees_are_evaluated_through_the_dashboard_and_the_http_api(tmp_pa
         assert (await analyst.call("jobs.get", job=job))["evaluation"]["mean_scores"] is None
         assert "The model was also trained at m1" in pending
         assert "histograms" not in pending
-        assert "Weighted mean" in page
+        # One participant's score is not called a mean.
+        assert '<th>Metric</th><th class="n">Score</th>' in page
         assert "/do/jobs.evaluate" in (await browser.open(f"/jobs/{trained}"))[2]
         assert [(await browser.open(path))[0] for path in ("/", "/jobs")] == [200, 200]
