@@ -137,4 +137,6 @@ async def test_the_dashboard_shows_the_code_and_takes_declarations():
         status, _, page = await approve_job(browser, form)
         assert (status, "weight has 999 in 50 rows" in page) == (422, True)
         status, _, page = await approve_job(browser, form | {"missing[lines]": "ill=9\r\n\r\n weight=999"})
-        assert (status, "read with --missing ill=9 --missing weight=999" in html.unescape(page)) == (200, True)
+        assert status == 200
+        for column, code in (("ill", 9), ("weight", 999)):
+            assert f"In column {column}, {code} means that the value is missing" in html.unescape(page)
