@@ -124,7 +124,10 @@ async def test_the_owner_is_told_why_a_unit_is_rejected(tmp_path):
         await owner.privacy.set_budget("visits", epsilon=8)
         with pytest.raises(DaemonRefused, match=r"is per row, but the job's ε is per person .* no \[privacy\] unit"):
             await owner.jobs.approve(await propose(cluster, ID), data_set="visits")
-        await owner.jobs.approve(await propose(cluster, None), data_set="visits")
+        per_row = await propose(cluster, None)
+        with pytest.raises(DaemonRefused, match=f"--accept persons-unprotected:{ID}"):
+            await owner.jobs.approve(per_row, data_set="visits")
+        await owner.jobs.approve(per_row, data_set="visits", accept=[f"persons-unprotected:{ID}"])
 
         with pytest.raises(InvalidArgument, match="per row, which cannot be converted"):
             await owner.privacy.set_budget("visits", epsilon=8, unit=ID)
