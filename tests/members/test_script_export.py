@@ -48,7 +48,7 @@ class Payload:
 
 def export_folder(model, public):
     os.makedirs("run", exist_ok=True)
-    torch.save(model.state_dict(), "run/last.pt")
+    torch.save({name: torch.tensor(values) for name, values in model.items()}, "run/last.pt")
     torch.save(Payload(), "run/payload.pt")
     pathlib.Path("run/rows.csv").write_text("rows")
     os.symlink(SECRET, "run/config.json")
