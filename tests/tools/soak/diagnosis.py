@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from node.base.types import OrgId
 from tests.tools.soak.machines import Machines
 
-NOTICES_S_MAX = 120.0
-"""A hung write is noticed after 30 s, and a silent link after 10 s."""
+NOTICES_S_MAX = 180.0
+"""A silent link is noticed after 10 s, a hung write after 30 s, and a peer's clock that falls behind within 120 s."""
 AGAIN_S = 3.0
 HUNG = "a write to the disk has not finished"
 SILENT = re.compile("is not responding|did not respond in time")

@@ -1,7 +1,8 @@
 """Runs `lepton` with a wall clock that another process can step. Usage: stepped_clock.py FILE ARGUMENT...
 
-The file holds the clock's offset in nanoseconds. Only Python's `time.time` and `time.time_ns` change, from which Lepton
-reads the time. libfaketime would change the C libraries too, but it distorts their timed waits.
+The file holds the clock's offset in nanoseconds. Only `time.time_ns` changes, which dates blocks, transactions and
+permits. gRPC compares deadlines from `time.time` with the kernel's clock. libfaketime would change both, but it
+distorts timed waits.
 """
 
 import mmap
@@ -18,7 +19,6 @@ def main() -> None:
         offset = mmap.mmap(file.fileno(), OFFSET_BYTES, access=mmap.ACCESS_READ)
     real_ns = time.time_ns
     time.time_ns = lambda: real_ns() + int.from_bytes(offset[:], signed=True)
-    time.time = lambda: time.time_ns() / 1e9
 
     from node import cli
 
