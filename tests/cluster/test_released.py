@@ -553,7 +553,6 @@ async def vote_first(network: Path, site, release: str, tools) -> None:
     await site.same_head()
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("release", "stops_early"),
     [

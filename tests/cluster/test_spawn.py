@@ -37,8 +37,6 @@ KEYS = {
 AREAS = {"auc_alone_mean", "auc_alone_best", "auc_together", "auc_pooled", "auc_macro"}
 OF_NUMBERS = {"r_squared_together", "r_squared_pooled", "mean_error_together"}
 PROGRAM_METRICS = {"metrics_together", "metrics_pooled"}
-IDLE_MB_MAX = 175
-"""On Python 3.14, a daemon has 160 MiB at its start, as one of 0.8.0 does, and up to 170 MiB after a job."""
 
 
 @pytest.fixture
@@ -222,8 +220,8 @@ def assert_idle_without_torch(site, tools):
         maps = Path(f"/proc/{daemon.pid}/maps").read_text()
         assert "libpython" in maps or "python" in maps
         assert "torch" not in maps
-        assert daemon.memory_info().rss < IDLE_MB_MAX * 2**20
-    assert tools.lepton_json("--dir", site.folder("budapest"), "status")["memory_mb"] < IDLE_MB_MAX
+        assert daemon.memory_info().rss < 150 * 2**20
+    assert tools.lepton_json("--dir", site.folder("budapest"), "status")["memory_mb"] < 150
 
 
 async def jobs(site, org):

@@ -79,7 +79,6 @@ def wait_for_round(site, job, orgs):
 
 
 @pytest.mark.tier("release")
-@pytest.mark.timeout(1200)
 def test_certificates_are_renewed_during_a_job(site, tools, shift_clocks):
     def card(org):
         return read_card(site.folder(org) / "card.json").body
