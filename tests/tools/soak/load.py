@@ -72,7 +72,10 @@ class Load:
     async def _submit(self, org: OrgId) -> None:
         while org in self._on:
             async with self.cluster.client(org) as client:
-                while org in self._on and await self._submit_one(client, self._next(org)):  # noqa: ASYNC110
+                while org in self._on:
+                    has_answered = await self._submit_one(client, self._next(org))
+                    if not has_answered:
+                        break
                     await asyncio.sleep(self.pause_s)
             if org in self._on:
                 await asyncio.sleep(AGAIN_S)

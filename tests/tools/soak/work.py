@@ -7,6 +7,7 @@ on without a manual step.
 import asyncio
 import random
 import shutil
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -46,7 +47,7 @@ columns = [{ kind = "numeric", name = "x" }, { kind = "numeric", name = "z" }]
 """
 
 
-class Work:
+class Work(ABC):
     """One kind of work. Its methods raise `ClusterError` if it does not go on."""
 
     def __init__(self, cluster: Machines, rng: random.Random) -> None:
@@ -54,20 +55,21 @@ class Work:
         self._orgs = cluster.orgs
         self._rng = rng
 
+    @abstractmethod
     async def set_up(self) -> None:
         """Propose and approve the work."""
-        raise NotImplementedError
 
+    @abstractmethod
     async def run(self) -> None:
-        """Repeat the work until cancelled, unless the daemons do so by themselves."""
+        """Repeat the work until cancelled."""
 
+    @abstractmethod
     async def goes_on(self) -> None:
         """Wait for a result of work that begins after this call."""
-        raise NotImplementedError
 
+    @abstractmethod
     async def finish(self) -> Check:
         """End the work, and judge its results."""
-        raise NotImplementedError
 
     def _member(self, org: OrgId) -> Member:
         return Member(self._cluster.folder(org), say=lambda _notice: None)
@@ -104,6 +106,9 @@ class Job(Work):
             rows, _ = self._write_rows(f"{org}-job")
             async with self._member(org) as member:
                 await member.jobs.approve(self._id, rows)
+
+    async def run(self) -> None:
+        """The daemons start each round by themselves."""
 
     async def goes_on(self) -> None:
         current = max(job["training_round"] for job in await self._jobs())
@@ -146,11 +151,11 @@ class _Repeated(Work):
         self._last_done = 0
         self._right = 0
         self._wrong = 0
-        self._errors: list[str] = []
+        self._errors = 0
 
+    @abstractmethod
     async def _once(self) -> bool:
         """Do the work. Returns whether its result is right."""
-        raise NotImplementedError
 
     async def run(self) -> None:
         while True:
@@ -158,7 +163,7 @@ class _Repeated(Work):
             try:
                 is_right = await self._once()
             except EXPLAINED as error:
-                self._errors.append(str(error))
+                self._errors += 1
                 with (self._cluster.root / "work.log").open("a") as log:
                     print(f"{self.name} {self._begun}: {error!r}", file=log)
             else:
@@ -176,7 +181,7 @@ class _Repeated(Work):
         await _until(has_new_result, f"the {self.name} to go on; see work.log")
 
     async def finish(self) -> Check:
-        says = f"{self._right} right, {self._wrong} wrong, {len(self._errors)} ended with an error"
+        says = f"{self._right} right, {self._wrong} wrong, {self._errors} ended with an error"
         return Check(f"{self.name} right", self._right > 0 and not self._wrong, says)
 
 
